@@ -42,7 +42,7 @@ fn main() -> io::Result<()> {
             .iter()
             .map(|frame| [&[0], &frame[..]].concat()),
     )?;
-    let commands = include_str!("../tests/releases/1.0.0-rc.1/proposals")
+    let commands = include_str!("../tests/releases/next/proposals")
         .lines()
         .flat_map(|line| BASE64_STANDARD.decode(line));
     let commands: Vec<_> = commands.collect();

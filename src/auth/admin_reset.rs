@@ -16,12 +16,13 @@ use std::{
 
 use anyhow::Context;
 use roster_cluster::{encryption::KeyRing, raft::check_keys};
-use roster_engine::acl::{AccessTarget, Account, OperationId};
+use roster_engine::acl::{Account, OperationId};
 use roster_model::{ADMIN_ROLE, AccessOperation, Proposal, RoleMember, User};
 use roster_runtime::{DataDir, durable};
+use serde_json::json;
 use tokio::{fs, task::spawn_blocking};
 
-use crate::{Authorizer, audit::AuditEntry, password::hash_password};
+use crate::{Authorizer, Writer, password::hash_password};
 
 /// The file is in the directory of Raft, which only the node's account can write, even if the data
 /// directory is shared.
@@ -72,7 +73,7 @@ impl Authorizer {
     }
 
     /// Commits the request in `file`: creates the user or sets the password, and grants the admin
-    /// role. Then audits the reset and removes the file.
+    /// role. Then removes the file.
     async fn apply_admin_reset(
         self: &Arc<Self>,
         file: &Path,
@@ -86,15 +87,8 @@ impl Authorizer {
         let user: User = serde_json::from_slice(&json)?;
         let name = user.name.clone();
 
-        let target = AccessTarget::Account(name.clone());
-        let entry = AuditEntry {
-            agent: "roster user reset-admin".into(),
-            status: 200,
-            ..self.node().audit_entry(OperationId::SetPassword, &target)
-        };
-        let audited = |operation| {
-            Proposal::Access(operation).audited(entry.to_replicated(&self.runtime.cluster()))
-        };
+        let agent = "roster user reset-admin";
+        let writer = Writer::new(&self.node(), OperationId::SetPassword, agent, json!({}));
 
         self.group.catch_up().await?;
         let rules = self.rules();
@@ -103,18 +97,17 @@ impl Authorizer {
         } else {
             AccessOperation::CreateUser(user)
         };
-        self.group.propose(audited(set_password)).await?;
+        writer.apply(Proposal::Access(set_password)).await?;
 
         if !rules.is_admin(&Account::Local(name.clone())) {
             let add_role = AccessOperation::AddRole(RoleMember {
                 role: ADMIN_ROLE.into(),
                 user: name.clone(),
             });
-            self.group.propose(audited(add_role)).await?;
+            writer.apply(Proposal::Access(add_role)).await?;
         }
 
         tracing::warn!(user = %name, "reset an admin password, as requested in the data directory");
-        self.audit.write(vec![entry]).await;
 
         // A newer request may have replaced this one.
         if fs::read(file).await? == request {

@@ -88,11 +88,11 @@ pub struct AuditEntry {
     /// The parameters of the request that its operation declares, without the secret ones.
     pub request: Value,
     /// What was there before, as far as it changed. Null if that is unknown. Its members are
-    /// unstable, and mostly have the names of the Nacos API.
+    /// unstable.
     pub before: Value,
     /// What was there afterwards, as far as it changed, in the same form.
     pub after: Value,
-    /// HTTP status of the response. With 504 it is unknown whether the change was made.
+    /// The outcome as an HTTP status. With 504 it is unknown whether the change was made.
     pub status: u16,
     /// The number of requests.
     pub count: u64,

@@ -11,7 +11,7 @@ use roster_model::{AccessOperation, FIRST_ADMIN, Proposal};
 use roster_platform::files::{PRIVATE, create_with_mode};
 use tokio::{fs, task::spawn_blocking};
 
-use crate::{AuthMode, Authorizer};
+use crate::{AuthMode, Authorizer, Writer};
 
 /// The file with the password, in the data directory.
 pub const PASSWORD_FILE: &str = "admin-password";
@@ -97,7 +97,7 @@ impl FirstAdmin {
 
         while !authorizer.rules().has_admin() {
             let proposal = Proposal::Access(AccessOperation::CreateFirstAdmin(user.clone()));
-            if let Err(error) = authorizer.group.propose(proposal).await {
+            if let Err(error) = Writer::apply_for_node(&*authorizer.group, proposal).await {
                 tracing::debug!(%error, "the first admin is not created yet; trying again");
                 tokio::time::sleep(PAUSE).await;
             }

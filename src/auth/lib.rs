@@ -5,8 +5,8 @@
 //! [`Principal::authorize`] looks up what the operation needs (`engine/acl/operation.rs`), and
 //! compares that with the user's current permissions. A refusal is recorded for operators.
 //! Otherwise the decoded request is wrapped in [`Authorized`]; handlers read and write only with
-//! such a proof. Finally [`Principal::propose`] commits the change through Raft, and writes it to
-//! the audit trail. Start in `permission_check.rs`.
+//! such a proof. Finally a [`Writer`] commits the change through Raft, and writes it to the audit
+//! trail. Start in `permission_check.rs` and `writer.rs`.
 //!
 //! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first
 //!   user, and `admin_reset.rs` replaces a lost password.
@@ -20,6 +20,7 @@
 mod admin_reset;
 mod anonymous;
 pub mod audit;
+mod audited_values;
 mod first_admin;
 mod identities;
 mod jwt_crypto;
@@ -30,11 +31,12 @@ mod refusals;
 mod revocation;
 mod token;
 mod user_clients;
+mod writer;
 
 use std::{
     net::{IpAddr, Ipv4Addr},
     str::FromStr,
-    sync::{Arc, atomic::AtomicU64},
+    sync::Arc,
     time::Duration,
 };
 
@@ -45,7 +47,7 @@ pub use password::{PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, check_new
 pub use permission_check::{Authorized, COMMAND_LINE_AGENT, Principal};
 pub use refusals::Refusal;
 use refusals::Refusals;
-use roster_cluster::raft::{Consensus, GroupError, PROPOSALS};
+use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{
     acl::{AccessRules, AccessTarget, Account, AnonymousAccess, OperationId, Session},
     node::NodeError,
@@ -54,12 +56,13 @@ use roster_engine::{
 use roster_model::{
     ANONYMOUS_ROLE, AccessOperation, Millis, Permission, Proposal, TokenId, TokenKeys, User, limits,
 };
-use roster_runtime::{KeyedLock, Quota, QuotaKey, Runtime};
+use roster_runtime::Runtime;
 use thiserror::Error;
 use token::VerifiedTokens;
 pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
 use tokio::sync::watch;
 pub use user_clients::UserClient;
+pub use writer::Writer;
 
 use crate::{
     audit::{AuditEntry, AuditTrail},
@@ -69,6 +72,7 @@ use crate::{
     permission_check::PrincipalKind,
     revocation::UdpSubscriptions,
     user_clients::HttpClients,
+    writer::WriteScheduler,
 };
 
 roster_model::catalog!("auth");
@@ -152,7 +156,7 @@ pub enum AuthError {
     /// This node may not know the user or the permission yet.
     #[error(transparent)]
     Node(#[from] NodeError),
-    /// The nodes cannot agree on a key for tokens.
+    /// The Raft group did not commit a change, such as the first key for tokens.
     #[error(transparent)]
     Group(#[from] GroupError),
 }
@@ -194,14 +198,9 @@ pub struct Authorizer {
     /// Tells streams that users or permissions changed.
     changes: watch::Sender<()>,
     udp: UdpSubscriptions,
-    proposals: Arc<Quota>,
-    /// Held while a large proposal of a quota key is in progress.
-    large_proposals: KeyedLock<QuotaKey>,
+    scheduler: WriteScheduler,
     /// Has the changes that were requested from this node.
     pub audit: Arc<AuditTrail>,
-    /// The id of the next audit entry. It begins at a random number, so that all nodes and all
-    /// their runs use different ids.
-    next_audit_id: AtomicU64,
 }
 
 impl Authorizer {
@@ -252,11 +251,8 @@ impl Authorizer {
             http_clients: HttpClients::default(),
             changes: watch::Sender::new(()),
             udp: UdpSubscriptions::default(),
-            proposals: Quota::new(PROPOSALS),
-            large_proposals: KeyedLock::default(),
+            scheduler: WriteScheduler::new()?,
             audit,
-            // JavaScript and jq round numbers with more than 53 bits.
-            next_audit_id: AtomicU64::new(getrandom::u64()? >> 12),
         })
     }
 
@@ -734,7 +730,7 @@ impl Authorizer {
 
         let key = Self::random_key().map_err(PasswordError::from)?;
         let proposal = Proposal::Access(AccessOperation::FirstKey(key.into()));
-        self.group.propose(proposal).await?;
+        Writer::apply_for_node(&*self.group, proposal).await?;
         Ok(self.rules().keys().cloned().ok_or(TokenError::Invalid)?)
     }
 

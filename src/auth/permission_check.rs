@@ -1,32 +1,13 @@
 //! The permission check: the principal of a request, and the proof that it is authorized.
 
-use std::{
-    fmt,
-    net::IpAddr,
-    ops::Deref,
-    sync::{Arc, atomic::Ordering::Relaxed},
-    time::Duration,
-};
+use std::{fmt, net::IpAddr, ops::Deref, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
-use roster_cluster::raft::{Consensus, GroupError, PROPOSALS, UNCOMMITTED_BYTES};
-use roster_engine::{
-    acl::{AccessTarget, Need, OperationId, Protected, Session, Visibility},
-    node::Reply,
-};
-use roster_model::{
-    Action, ChangedBy, ConfigOperation, HostPort, Permission, PersistentOperation, Proposal,
-    Requester, ResourceKind, ServiceKey, limits,
-};
-use roster_runtime::{QuotaKey, Share};
-use roster_wire::raft::encode;
-use serde_json::json;
-use tokio::task::JoinHandle;
+use roster_engine::acl::{AccessTarget, Need, OperationId, Protected, Session, Visibility};
+use roster_model::{Action, ChangedBy, Permission, Requester, ResourceKind, ServiceKey};
+use roster_runtime::QuotaKey;
 
-use crate::{
-    AuthError, AuthMode, Authorizer, TokenError,
-    audit::{AuditEntry, namespace_in},
-};
+use crate::{AuthError, AuthMode, Authorizer, TokenError};
 
 /// How the command line names itself in the header `User-Agent`.
 pub const COMMAND_LINE_AGENT: &str = concat!("roster-cli/", env!("CARGO_PKG_VERSION"));
@@ -373,139 +354,6 @@ impl Principal {
         }
     }
 
-    /// Reserves slots in the quota for proposals in progress, until the result is dropped. Fails
-    /// with `Busy` if the sender's quota key has too many. A large one takes several slots, so that
-    /// one quota key cannot use up the bytes that the leader accepts.
-    pub fn reserve_proposal_slots(&self, proposal: &Proposal) -> Result<Share, GroupError> {
-        self.reserve_slots_for_bytes(proposal_bytes(proposal))
-    }
-
-    /// Like [`Self::reserve_proposal_slots`], for a proposal whose size is known.
-    fn reserve_slots_for_bytes(&self, bytes: usize) -> Result<Share, GroupError> {
-        let slots = (bytes / (UNCOMMITTED_BYTES as usize / PROPOSALS)).clamp(1, PROPOSALS / 4);
-        self.authorizer
-            .proposals
-            .take(self.quota_key(), slots)
-            .ok_or(GroupError::Busy)
-    }
-
-    /// Commits a change through Raft. The caller must have authorized it. Fails with `Busy` if the
-    /// sender's quota key has too many proposals in progress.
-    ///
-    /// Publishing or removing a config and deregistering an instance are written to the audit
-    /// trail, with `agent` as the client software, even if they fail or the caller stops waiting.
-    /// If they are accepted, all nodes get a record of them.
-    pub async fn propose(
-        &self,
-        group: &Arc<dyn Consensus>,
-        proposal: Proposal,
-        agent: &str,
-    ) -> Result<Reply, GroupError> {
-        // Each quota key (a user or an address) has a quota of slots for proposals in progress, and
-        // a large one takes several. So large proposals wait for each other. Otherwise an import of
-        // many configs could exhaust the quota.
-        let bytes = proposal_bytes(&proposal);
-        let _turn = if bytes > LARGE_PROPOSAL_BYTES {
-            Some(self.authorizer.large_proposals.lock(self.quota_key()).await)
-        } else {
-            None
-        };
-        let slots = self.reserve_slots_for_bytes(bytes)?;
-
-        let Some(entry) = self.proposal_audit_entry(&proposal, agent) else {
-            // This kind of proposal is not audited here.
-            return group.propose(proposal).await;
-        };
-        let proposal = proposal.audited(entry.to_replicated(&self.authorizer.runtime.cluster()));
-        let audited = self.spawn_audited(group.clone(), proposal, entry, slots);
-        audited
-            .await
-            .unwrap_or_else(|error| Err(GroupError::Unknown(error.to_string())))
-    }
-
-    /// Proposes a change and writes its audit entry in a task, which outlives a caller that stops
-    /// waiting. The task holds the `slots` in the quota.
-    fn spawn_audited(
-        &self,
-        group: Arc<dyn Consensus>,
-        proposal: Proposal,
-        entry: AuditEntry,
-        slots: Share,
-    ) -> JoinHandle<Result<Reply, GroupError>> {
-        let trail = self.authorizer.audit.clone();
-        tokio::spawn(async move {
-            let _slots = slots;
-            let result = group.propose(proposal).await;
-            let status = match &result {
-                Ok(_) => 200,
-                Err(error) => error.status().as_u16(),
-            };
-            trail.write(vec![AuditEntry { status, ..entry }]).await;
-            result
-        })
-    }
-
-    /// The audit entry for a proposal, still without its status. `None` if [`Self::propose`] does
-    /// not audit this kind of proposal.
-    fn proposal_audit_entry(&self, proposal: &Proposal, agent: &str) -> Option<AuditEntry> {
-        let (operation, request) = match proposal {
-            Proposal::Config(ConfigOperation::Publish { config, .. }) => (
-                OperationId::PublishConfig,
-                json!({"bytes": config.content.len(), "gray": config.audience.gray_name()}),
-            ),
-            Proposal::Config(ConfigOperation::Remove { gray, .. }) => {
-                (OperationId::RemoveConfig, json!({"gray": gray}))
-            }
-            Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) => (
-                OperationId::DeregisterInstance,
-                json!({"ip": ip, "port": port}),
-            ),
-            _ => return None,
-        };
-
-        let mut entry = AuditEntry {
-            request,
-            agent: agent.chars().take(limits::CLIENT_WORDS).collect(),
-            ..self.audit_entry(operation, &proposal.target())
-        };
-
-        // The target is only the service. Add the address, so that a search finds the instance.
-        if let Proposal::Instance(PersistentOperation::Deregister { ip, port, .. }) = proposal {
-            let address = HostPort {
-                host: ip.clone(),
-                port: *port,
-            };
-            entry.target = format!("{} {address}", entry.target).into();
-        }
-        Some(entry)
-    }
-
-    /// Builds an audit entry with a new id, the sender and the current time, without writing it.
-    /// The caller fills in the agent, the request, the values and the status.
-    pub fn audit_entry(&self, operation: OperationId, target: &AccessTarget) -> AuditEntry {
-        let at = self.authorizer.runtime.clock().now().wall;
-        let user = self.user();
-        let from = self.address;
-        let operation = operation.name().into();
-        let target = CompactString::from(target.to_string());
-        AuditEntry {
-            id: Some(self.authorizer.next_audit_id.fetch_add(1, Relaxed)),
-            at,
-            user,
-            display_name: self.display_name(),
-            from,
-            agent: CompactString::default(),
-            operation,
-            namespace: namespace_in(&target).map(Into::into),
-            target,
-            request: serde_json::Value::Null,
-            before: serde_json::Value::Null,
-            after: serde_json::Value::Null,
-            status: 0,
-            count: 1,
-        }
-    }
-
     /// The sender's address and user, for recording who deregistered an instance.
     pub fn requester(&self) -> Requester {
         Requester {
@@ -527,16 +375,3 @@ impl Principal {
 
 /// How often a stream compares the end of its token with the wall clock, which may jump.
 const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Proposals above this size gain nothing from sharing a write to the disk.
-const LARGE_PROPOSAL_BYTES: usize = 128 << 10;
-
-/// The size of a proposal, or of the text of the config that it publishes. It decides how many
-/// slots of the sender's quota the proposal takes, and whether it waits for the sender's other
-/// large ones.
-fn proposal_bytes(proposal: &Proposal) -> usize {
-    match proposal.change() {
-        Proposal::Config(ConfigOperation::Publish { config, .. }) => config.content.len(),
-        _ => encode(proposal).len(),
-    }
-}

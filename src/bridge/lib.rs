@@ -32,6 +32,7 @@ use futures_util::future::BoxFuture;
 use hyper::{HeaderMap, Response, StatusCode, header::USER_AGENT};
 pub use kubernetes_scope::{KubernetesScope, KubernetesScopeError};
 use parking_lot::Mutex;
+use roster_auth::Writer;
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_model::{Origin, OriginOperation, OriginSettings, Proposal};
 use roster_runtime::connection::Connections;
@@ -243,10 +244,11 @@ impl Bridges {
                 .await;
             if self.origin(Origin::KUBERNETES).is_none()
                 && let Ok(origin) = self.new_origin(Origin::KUBERNETES, OriginSettings::Kubernetes)
-                && let Err(error) = self
-                    .group
-                    .propose(Proposal::Origin(OriginOperation::Start(Box::new(origin))))
-                    .await
+                && let Err(error) = Writer::apply_for_node(
+                    &*self.group,
+                    Proposal::Origin(OriginOperation::Start(Box::new(origin))),
+                )
+                .await
             {
                 tracing::debug!(
                     %error,

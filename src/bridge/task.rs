@@ -13,6 +13,7 @@ use std::{
 use compact_str::CompactString;
 use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::Mutex;
+use roster_auth::Writer;
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{
     import::{ImportRules, ImportedService, Importer},
@@ -244,8 +245,7 @@ impl BridgeTask {
 
     /// Commits an operation on an origin through Raft.
     pub(super) async fn propose(&self, operation: OriginOperation) -> Result<(), GroupError> {
-        self.group
-            .propose(Proposal::Origin(operation))
+        Writer::apply_for_node(&*self.group, Proposal::Origin(operation))
             .await
             .map(drop)
     }

@@ -23,6 +23,7 @@
 
 pub mod acl;
 pub mod configs;
+pub mod description;
 pub mod distro;
 #[cfg(feature = "failpoints")]
 pub mod failpoints;

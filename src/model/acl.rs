@@ -458,35 +458,6 @@ pub enum AccessOperation {
     SetRevocation(Revocation),
 }
 
-impl AccessOperation {
-    /// Names the user or role that the operation changes, such as `role dev of user bob`, for the
-    /// audit trail. `None` for changes of token keys.
-    pub fn subject(&self) -> Option<String> {
-        Some(match self {
-            Self::CreateUser(user) | Self::CreateFirstAdmin(user) | Self::SetPassword(user) => {
-                format!("user {}", user.name)
-            }
-            Self::DeleteUser(user)
-            | Self::RotatePassword { name: user, .. }
-            | Self::ExtendRotation { name: user, .. }
-            | Self::FinishRotation(user)
-            | Self::LogOut(user, _)
-            | Self::LogOutExternal { name: user, .. } => {
-                format!("user {user}")
-            }
-            Self::AddRole(RoleMember { role, user }) | Self::RemoveRole(role, Some(user)) => {
-                format!("role {role} of user {user}")
-            }
-            Self::RemoveRole(role, None)
-            | Self::AddPermission(Permission { role, .. })
-            | Self::AddExternalPermission(Permission { role, .. })
-            | Self::RemovePermission(Permission { role, .. }) => format!("role {role}"),
-            Self::SetRevocation(revocation) => format!("identity {}", revocation.identity),
-            Self::FirstKey(_) | Self::NewKey { .. } => return None,
-        })
-    }
-}
-
 /// The name of an account for people to read, with its display name in front if it has one.
 pub fn account_label(name: &str, display_name: Option<&str>) -> CompactString {
     match display_name {

@@ -9,13 +9,13 @@ use std::net::IpAddr;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::{Millis, NodeId, limits};
+use crate::{Millis, NodeId, Requester, account_label, limits};
 
 /// Who asked for a change, and what for. It has no secrets.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuditedRequest {
-    /// The id of the entry that `node` writes to its own files. `None` if the cluster has made the
+    /// The id of the request, which its entries in the files of `node` have too. `None` if the cluster has made the
     /// change by itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
@@ -77,6 +77,15 @@ impl AuditedRequest {
             self.params = CompactString::default();
         }
         self
+    }
+
+    /// Who sent the request. `None` if the cluster has made the change by itself.
+    pub fn requester(&self) -> Option<Requester> {
+        let label = |user| account_label(user, self.display_name.as_deref());
+        Some(Requester {
+            address: self.from?,
+            user: self.user.as_deref().map(label),
+        })
     }
 
     /// Whether the node with this id got the request.

@@ -20,9 +20,7 @@ impl ClusterVersion {
     /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
     pub const NEWEST: Self = Self(5);
 
-    /// Whether the cluster has left [`Self::FIRST`]. A few rules of the state machine apply only
-    /// from then on: the start of existing logs was applied without them, and a replay must give
-    /// the same state.
+    /// Whether the cluster has left [`Self::FIRST`].
     pub fn was_raised(self) -> bool {
         self > Self::FIRST
     }

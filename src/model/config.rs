@@ -7,9 +7,8 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    ClusterVersion, ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis,
-    ParamError, ParamName, WriteMode, check_param, config_content::md5_of, limits,
-    name::or_default,
+    ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError,
+    ParamName, WriteMode, check_param, config_content::md5_of, limits, name::or_default,
 };
 
 /// Names a config.
@@ -90,6 +89,10 @@ pub struct ChangedBy {
     /// The reason for the change. May be empty.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub message: CompactString,
+    /// The id of the request in the audit trail. All changes of one request have the same id.
+    /// `None` for what a migration has copied.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<u64>,
 }
 
 impl ChangedBy {
@@ -286,17 +289,14 @@ impl Config {
     /// Fails if this config has no data key, although a plug-in of the clients has encrypted one
     /// of `stored`, which are the current config and its gray releases. The secret would be stored
     /// in the clear, and clients would fail to decrypt it. An unchanged ciphertext passes, because
-    /// it keeps its key. So does everything before the first raise of the cluster's `version`: the
-    /// start of existing logs was applied without this rule, and a replay must give the same state.
+    /// it keeps its key.
     pub fn check_data_key(
         &self,
         stored: impl IntoIterator<Item = impl Borrow<Self>>,
-        version: ClusterVersion,
     ) -> Result<(), ConfigError> {
         let name = &self.key;
         let lacks_data_key = name.is_cipher() && self.attributes.data_key.is_none();
-        let needs_check = lacks_data_key && version.was_raised();
-        if !needs_check {
+        if !lacks_data_key {
             return Ok(());
         }
 
@@ -439,6 +439,14 @@ impl ConfigOperation {
         let (Self::Publish { mode, .. } | Self::Remove { mode, .. }) = &mut self;
         *mode = new_mode;
         self
+    }
+
+    /// Who makes the change.
+    pub fn changed_by_mut(&mut self) -> &mut ChangedBy {
+        match self {
+            Self::Publish { config, .. } => &mut config.changed,
+            Self::Remove { by, .. } => by,
+        }
     }
 
     /// The config that it changes.

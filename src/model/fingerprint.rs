@@ -74,12 +74,24 @@ impl Fingerprint {
 
     /// Adds an instance without its id, which follows from the rest or came with it.
     pub fn instance(&mut self, instance: &Instance) {
-        self.text(&instance.ip);
-        self.number(u64::from(instance.port));
-        self.text(&instance.cluster);
-        self.number(instance.weight.to_bits());
-        self.number(u64::from(instance.healthy) << 1 | u64::from(instance.enabled));
-        for (key, value) in instance.metadata.iter() {
+        // A new field does not compile until it is hashed here, or left out on purpose.
+        let Instance {
+            ip,
+            port,
+            cluster,
+            weight,
+            healthy,
+            enabled,
+            metadata,
+            id: _,
+        } = instance;
+
+        self.text(ip);
+        self.number(u64::from(*port));
+        self.text(cluster);
+        self.number(weight.to_bits());
+        self.number(u64::from(*healthy) << 1 | u64::from(*enabled));
+        for (key, value) in metadata.iter() {
             self.text(key);
             self.text(value);
         }

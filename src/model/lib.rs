@@ -112,7 +112,7 @@ pub use probe::{
     HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult,
 };
 pub use proposal::{
-    ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId,
+    Command, ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId,
 };
 pub use publication::{Publication, PublicationId, PublicationState, SuspicionTime, Version};
 pub use quota::{NamespaceQuotas, QuotaTable, QuotaTableError};

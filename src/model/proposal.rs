@@ -12,11 +12,12 @@ use serde::{Deserialize, Serialize};
 use crate::{
     AccessOperation, Address, Amendment, AuditedRequest, ClusterMetadata, ClusterVersion,
     CommittedKey, ConfigOperation, EvictionOperation, HybridTime, Instance, MaintenanceOperation,
-    Millis, NamespaceOperation, OriginOperation, RegistryError, Requester, ServiceKey,
-    ServiceMetadata, StorageLimits, Switch,
+    Millis, NamespaceOperation, OriginOperation, RegistryError, ServiceKey, ServiceMetadata,
+    StorageLimits, Switch,
 };
 
-/// A change that is proposed to the Raft log.
+/// A change that is proposed to the Raft log. `roster_engine::description` says what each kind
+/// changes.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, strum::IntoStaticStr)]
 #[strum(serialize_all = "snake_case")]
 pub enum Proposal {
@@ -36,10 +37,6 @@ pub enum Proposal {
     Access(AccessOperation),
     /// Changes a config.
     Config(ConfigOperation),
-    /// A change of a service by a person or a tool. All nodes record who asked for it.
-    Requested(Requester, Box<Proposal>),
-    /// A change that gets an audit record, unless it is refused or changes nothing.
-    Audited(Box<AuditedRequest>, Box<Proposal>),
     /// Adds the audit record for a change of the members, whose own log entries have no room for it.
     RecordMemberChange(Box<AuditedRequest>),
     /// Raises the cluster version, unless it is that high already.
@@ -50,86 +47,54 @@ pub enum Proposal {
     ConfirmBackup(Millis),
     /// Changes the record of evicted non-voters.
     Eviction(EvictionOperation),
-    /// A change that is refused if it stores too large a value, or grows beyond these limits.
-    Limited(StorageLimits, Box<Proposal>),
 }
 
 impl Proposal {
-    /// The same change, with a record of `request` in the audit trail of all nodes.
-    pub fn audited(self, mut request: AuditedRequest) -> Self {
-        // Programs publish configs all the time, so these entries stay short. The state machine
-        // takes the name from the change, and the history of the config has its attributes.
-        if matches!(self.change(), Self::Config(_)) {
+    /// The kind of the change, such as `config`. Logs have only this, because the proposal itself
+    /// may contain secrets.
+    pub fn kind(&self) -> &'static str {
+        self.into()
+    }
+}
+
+/// The content of a log entry: a change, who requested it, and the limits that apply to it.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct Command {
+    /// The change.
+    pub change: Proposal,
+    /// The audit record to store if the change takes effect. It also names the requester in the
+    /// history of a service.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub audit: Option<Box<AuditedRequest>>,
+    /// The change is rejected if it stores too large a value, or grows beyond these limits. The
+    /// proposing node sets them when it validates the change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub limits: Option<StorageLimits>,
+}
+
+impl Command {
+    /// A change with a record of `request` in the audit trail of all nodes.
+    pub fn audited(change: Proposal, mut request: AuditedRequest) -> Self {
+        // Applications publish configs all the time, so these entries stay short. The state machine
+        // takes the name from the change, and the config history has the attributes.
+        if matches!(change, Proposal::Config(_)) {
             request.namespace = None;
             request.target.clear();
             request.params.clear();
         }
-        Self::Audited(Box::new(request.bounded()), Box::new(self))
-    }
-
-    /// The change itself, without its requester, its audit record and its limits.
-    pub fn change(&self) -> &Self {
-        match self {
-            Self::Requested(_, change) | Self::Audited(_, change) | Self::Limited(_, change) => {
-                change.change()
-            }
-            _ => self,
+        Self {
+            audit: Some(Box::new(request.bounded())),
+            ..change.into()
         }
     }
+}
 
-    /// The namespace to whose data it may add, if any.
-    pub fn namespace(&self) -> Option<&str> {
-        match self {
-            Self::Requested(_, change) | Self::Audited(_, change) | Self::Limited(_, change) => {
-                change.namespace()
-            }
-            Self::Instance(operation) => Some(&operation.service().namespace),
-            Self::Metadata(operation) => Some(&operation.service().namespace),
-            Self::Maintenance(operation) => Some(&operation.host().namespace),
-            Self::Config(operation) => Some(&operation.key().namespace),
-            Self::Namespace(
-                NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace),
-            ) => Some(&namespace.id),
-            Self::Origin(OriginOperation::Copy(copy)) => copy.key.namespace(),
-            Self::Namespace(NamespaceOperation::Delete(_))
-            | Self::Switch(_)
-            | Self::Forget(_)
-            | Self::Access(_)
-            | Self::Origin(_)
-            | Self::ConfirmBackup(_)
-            | Self::RecordMemberChange(_)
-            | Self::Eviction(_)
-            | Self::RaiseVersion(_) => None,
-        }
-    }
-
-    /// The kind of the change, such as `config`. Logs have only this, because the proposal itself
-    /// may contain secrets.
-    pub fn kind(&self) -> &'static str {
-        self.change().into()
-    }
-
-    /// The first cluster version that has this kind of proposal, and all the fields that it uses. A
-    /// cluster with a lower version refuses the proposal, because some members might not understand
-    /// it.
-    pub fn since(&self) -> ClusterVersion {
-        match self {
-            Self::Requested(_, change) | Self::Audited(_, change) | Self::Limited(_, change) => {
-                change.since()
-            }
-            Self::Instance(_)
-            | Self::Metadata(_)
-            | Self::Maintenance(_)
-            | Self::Namespace(_)
-            | Self::Switch(_)
-            | Self::Forget(_)
-            | Self::Access(_)
-            | Self::Config(_)
-            | Self::Origin(_)
-            | Self::ConfirmBackup(_)
-            | Self::RecordMemberChange(_)
-            | Self::Eviction(_)
-            | Self::RaiseVersion(_) => ClusterVersion::FIRST,
+impl From<Proposal> for Command {
+    fn from(change: Proposal) -> Self {
+        Self {
+            change,
+            audit: None,
+            limits: None,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, str::FromStr};
 use compact_str::CompactString;
 use thiserror::Error;
 
-use crate::{Proposal, StorageLimits};
+use crate::StorageLimits;
 
 /// The quotas of a node.
 #[derive(Clone, Debug)]
@@ -38,11 +38,6 @@ impl NamespaceQuotas {
             total: self.storage_total,
             quota: namespace.and_then(|namespace| self.storage.of(namespace)),
         }
-    }
-
-    /// Adds the limits in bytes to a proposal, so that the state machine enforces them.
-    pub fn limit(&self, proposal: Box<Proposal>) -> Proposal {
-        Proposal::Limited(self.storage_limits(proposal.namespace()), proposal)
     }
 }
 

@@ -35,9 +35,7 @@ pub(crate) async fn change_access(
     context: &Context,
     operation: AccessOperation,
 ) -> ApiResult<ChangeResponse> {
-    context
-        .propose(context.authorize(Proposal::Access(operation))?)
-        .await?;
+    context.apply(Proposal::Access(operation)).await?;
     Ok(CHANGED)
 }
 

@@ -134,9 +134,7 @@ pub(crate) async fn backup(context: &Context, _: NoInput) -> ApiResult<RawRespon
 /// stored just now. A node cannot know that from a download.
 pub(crate) async fn confirm_backup(context: &Context, _: NoInput) -> ApiResult<ChangeResponse> {
     let now = context.api.connections.runtime().clock().now().wall;
-    context
-        .propose(context.authorize(Proposal::ConfirmBackup(now))?)
-        .await?;
+    context.apply(Proposal::ConfirmBackup(now)).await?;
     Ok(CHANGED)
 }
 
@@ -165,16 +163,14 @@ pub(crate) async fn restore(
 
     Ok(Prepared::new(change, move |proposals| async move {
         // The plan decides which values are refused, with or without `apply`.
-        let mut planner = api.planner(&sender.principal)?;
+        let mut planner = api.planner(&context.principal)?;
         let change = Change::from(proposals.clone());
-        let planning = api.work_on_configs(&sender.principal, move || planner.rehearse(change));
+        let planning = api.work_on_configs(&context.principal, move || planner.rehearse(change));
         restore.note_refusals(planning.await?);
 
-        if request.apply
-            && let Err(error) = api.apply_restore(&sender, &mut restore, proposals).await
-        {
-            let reason = format!("the restore stopped at one value: {error}");
-            return Err(ApiError::of_group(&error).because(reason));
+        if request.apply {
+            api.apply_restore(&sender.writer, &mut restore, proposals)
+                .await?;
         }
         Ok(RestoreNamespaceResponse {
             values: restore.into_results(),

@@ -20,16 +20,10 @@ use crate::{
 /// The sender of an operation on several values, which checks the permission for each of them.
 /// `message` is the reason that the history of a config shows.
 pub(crate) fn batch_sender(context: &Context, message: &str) -> BatchSender {
-    let by = ChangedBy {
+    context.batch_sender(ChangedBy {
         message: message.into(),
         ..context.principal.author()
-    };
-    BatchSender {
-        principal: context.defer_authorization(),
-        agent: context.agent().into(),
-        by,
-        memory: context.memory.clone(),
-    }
+    })
 }
 
 fn policy(overwrite: bool) -> ConflictPolicy {
@@ -103,7 +97,7 @@ async fn unpack(
 
     // Unpacking takes too long for a worker of the runtime.
     let BatchSender { by, memory, .. } = sender.clone();
-    let unpacking = context.api.work_on_configs(&sender.principal, move || {
+    let unpacking = context.api.work_on_configs(&context.principal, move || {
         let zip = BASE64_STANDARD
             .decode(request.content)
             .map_err(bad_request)?;

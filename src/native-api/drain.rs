@@ -3,11 +3,10 @@
 
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_auth::{AuthError, Authorized};
-use roster_engine::{node::Reply, registry::ServiceView};
-use roster_model::{Address, Millis, Proposal, ServiceKey};
+use roster_auth::Authorized;
+use roster_engine::registry::ServiceView;
+use roster_model::{Address, Millis, ServiceKey};
 use roster_ops::{
     drain::{DrainReport, DrainScope, DrainTarget, DrainWait},
     origins::{StatusDepth, frozen_notice},
@@ -95,8 +94,7 @@ fn prepare(
 
     // A drain makes its proposals itself, because it repeats them if an instance registers again.
     Ok(Prepared::new(change, move |_| async move {
-        let propose = |proposal: Proposal| propose_checked(context, proposal);
-        let report = context.api.drain(&target, wait, &propose).await?;
+        let report = context.api.drain(&target, wait, context.writer()).await?;
         describe(context, report, &target.ip, Some(target.port)).await
     }))
 }
@@ -118,15 +116,6 @@ fn prepare_undo<'a>(
         ..DrainResponse::default()
     };
     Ok(Prepared::proposing(context, proposals, response))
-}
-
-/// Proposes a change of a running drain. That may take minutes, so the permission is checked again
-/// for each proposal.
-pub(crate) fn propose_checked(
-    context: &Context,
-    proposal: Proposal,
-) -> BoxFuture<'_, Result<Reply, AuthError>> {
-    Box::pin(async move { context.propose(context.authorize(proposal)?).await })
 }
 
 /// Fails if an instance is in maintenance, or disabled instead of drained, so that an undo would

@@ -10,7 +10,7 @@ use roster_schema::{
 };
 
 use crate::{
-    drain::{check_wait, describe, propose_checked},
+    drain::{check_wait, describe},
     not_blank,
     plans::{Prepared, propose_all},
     resolve,
@@ -59,8 +59,7 @@ pub(crate) async fn drain(
 
     Ok(Prepared::new(change, move |proposals| async move {
         propose_all(context, proposals).await?;
-        let propose = |proposal: Proposal| propose_checked(context, proposal);
-        let report = api.wait_for_host(&host, at, wait, &propose).await?;
+        let report = api.wait_for_host(&host, at, wait, context.writer()).await?;
         Ok(DrainResponse {
             maintenance: Some(described),
             ..describe(context, report, &host.ip, None).await?

@@ -272,7 +272,7 @@ pub(crate) async fn deregister(
     let ip = ip.into();
     let proposal = Proposal::Instance(PersistentOperation::Deregister { service, ip, port });
     Ok(Prepared::new(vec![proposal.clone()], move |_| async move {
-        let reply = context.propose(context.authorize(proposal)?).await?;
+        let reply = context.apply(proposal).await?;
         Ok(deregistration_response(&reply))
     }))
 }

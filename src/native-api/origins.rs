@@ -177,9 +177,7 @@ fn parse_site_link(request: &SiteLinkRequest) -> ApiResult<SiteLink> {
 
 /// Authorizes a change of an origin, proposes it to Raft, and answers once it is applied.
 async fn propose(context: &Context, operation: OriginOperation) -> ApiResult<ChangeResponse> {
-    context
-        .propose(context.authorize(Proposal::Origin(operation))?)
-        .await?;
+    context.apply(Proposal::Origin(operation)).await?;
     Ok(CHANGED)
 }
 

@@ -94,7 +94,7 @@ pub(crate) fn propose_all(
 ) -> BoxFuture<'_, ApiResult<()>> {
     Box::pin(async move {
         for proposal in proposals {
-            context.propose(context.authorize(proposal)?).await?;
+            context.apply(proposal).await?;
         }
         Ok(())
     })

@@ -58,8 +58,8 @@ pub struct NodeAuditEntry {
     /// before and after, and long parameters.
     #[serde(default)]
     pub partial: bool,
-    /// Identifies the request in the whole cluster. Counted refusals and changes that the cluster
-    /// has made by itself have none.
+    /// Identifies the request in the whole cluster. All changes of one request have the same id.
+    /// Counted refusals and changes that the cluster has made by itself have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<u64>,
     /// The entry.
@@ -76,6 +76,11 @@ impl NodeAuditEntry {
             request_id: entry.id.take(),
             entry,
         }
+    }
+
+    /// What an entry has in common with the record of the same change.
+    fn identity(&self) -> Option<(u64, CompactString)> {
+        Some((self.request_id?, self.entry.target.clone()))
     }
 }
 
@@ -196,17 +201,17 @@ impl Excerpt {
     }
 
     /// Adds the records for which there is no entry. A record also stays beside an entry with an
-    /// error, because it proves that the change, or a step of it, was made all the same.
+    /// error, because it proves that the change was made all the same.
     fn add_records(&mut self, records: Self) {
-        let mut succeeded = BTreeSet::<u64>::new();
+        let mut succeeded = BTreeSet::new();
         for change in &self.changes {
             if change.entry.status < 400 {
-                succeeded.extend(change.request_id);
+                succeeded.extend(change.identity());
             }
         }
 
         for record in records.changes {
-            if record.request_id.is_none_or(|id| !succeeded.contains(&id)) {
+            if record.identity().is_none_or(|id| !succeeded.contains(&id)) {
                 self.changes.push(record);
             }
         }

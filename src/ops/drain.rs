@@ -13,10 +13,10 @@ use std::{collections::BTreeSet, time::Duration};
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
-use roster_auth::{AuthError, Authorized, Principal};
+use roster_auth::{Authorized, Principal, Writer};
 use roster_engine::{
     acl::OperationId,
-    node::{NodeError, Reply},
+    node::NodeError,
     registry::{DrainMark, ServiceView, Subscription, address},
 };
 use roster_model::{
@@ -50,10 +50,6 @@ const DEFAULT_GRACE: Duration = Duration::from_millis(200);
 const DUBBO_GRACE: Duration = Duration::from_secs(6);
 /// The most clients that a response names.
 const MAX_LISTED: usize = 100;
-
-/// Authorizes and audits a proposal of the requester, and waits until it is applied.
-pub(crate) type Proposer<'a> =
-    &'a (dyn Fn(Proposal) -> BoxFuture<'a, Result<Reply, AuthError>> + Sync);
 
 /// The services whose instances are drained.
 pub enum DrainScope {
@@ -247,23 +243,23 @@ impl Ops {
         &self,
         target: &DrainTarget,
         wait: DrainWait,
-        propose: Proposer<'_>,
+        writer: &Writer,
     ) -> Result<DrainReport, OpsError> {
         let start = Instant::now();
         let deadline = start + wait.timeout;
 
         let mut drains = Vec::new();
-        self.begin_missing_drains(propose, target, &mut drains)
+        self.begin_missing_drains(writer, target, &mut drains)
             .await?;
         loop {
             let mut report = self
-                .wait_with_grace(propose, &mut drains, deadline, wait.grace)
+                .wait_with_grace(writer, &mut drains, deadline, wait.grace)
                 .await?;
 
             // A program that is still starting may have registered further services meanwhile.
             if report.drained
                 && self
-                    .begin_missing_drains(propose, target, &mut drains)
+                    .begin_missing_drains(writer, target, &mut drains)
                     .await?
             {
                 if Instant::now() < deadline {
@@ -282,7 +278,7 @@ impl Ops {
         host: &Authorized<HostKey>,
         at: HybridTime,
         wait: DrainWait,
-        propose: Proposer<'_>,
+        writer: &Writer,
     ) -> Result<DrainReport, OpsError> {
         let start = Instant::now();
 
@@ -302,7 +298,7 @@ impl Ops {
         }
 
         let report = self
-            .wait_with_grace(propose, &mut drains, start + wait.timeout, wait.grace)
+            .wait_with_grace(writer, &mut drains, start + wait.timeout, wait.grace)
             .await?;
         Ok(report.completed(&drains, start))
     }
@@ -348,7 +344,7 @@ impl Ops {
     /// whether there were any.
     async fn begin_missing_drains(
         &self,
-        propose: Proposer<'_>,
+        writer: &Writer,
         target: &DrainTarget,
         drains: &mut Vec<ActiveDrain>,
     ) -> Result<bool, OpsError> {
@@ -361,7 +357,7 @@ impl Ops {
             for (address, published) in self.addresses_at(&service, &target.ip, target.port)? {
                 if !begun.contains(&(ServiceKey::clone(&service), address.clone())) {
                     let drain = self
-                        .begin_drain(propose, &service, address, published)
+                        .begin_drain(writer, &service, address, published)
                         .await?;
                     drains.push(drain);
                 }
@@ -374,7 +370,7 @@ impl Ops {
     /// period.
     async fn wait_with_grace(
         &self,
-        propose: Proposer<'_>,
+        writer: &Writer,
         drains: &mut [ActiveDrain],
         deadline: Instant,
         grace: Option<Duration>,
@@ -383,13 +379,13 @@ impl Ops {
             Some(chosen) => chosen,
             None => self.default_grace(drains)?,
         };
-        let mut report = self.wait_for_all(propose, drains, deadline).await?;
+        let mut report = self.wait_for_all(writer, drains, deadline).await?;
 
         // Give calls that are under way their grace period. Without instances there are none.
         while report.drained && !drains.is_empty() {
             let drains_before_grace = drains.to_vec();
             tokio::time::sleep(grace).await;
-            report = self.wait_for_all(propose, drains, deadline).await?;
+            report = self.wait_for_all(writer, drains, deadline).await?;
 
             // An instance that has registered again meanwhile got a new drain from `wait_for_all`,
             // which needs its own grace period.
@@ -445,7 +441,7 @@ impl Ops {
     /// `published`, and is the last change of the service.
     async fn begin_drain(
         &self,
-        propose: Proposer<'_>,
+        writer: &Writer,
         service: &Authorized<ServiceKey>,
         address: Address,
         published: HybridTime,
@@ -470,7 +466,7 @@ impl Ops {
         }
 
         let at = drain_time(self.connections.runtime().time(), published);
-        propose(proposal(service, &address, Some(at))).await?;
+        writer.apply(proposal(service, &address, Some(at))).await?;
         Ok(ActiveDrain {
             service: service.clone(),
             address,
@@ -480,11 +476,13 @@ impl Ops {
     }
 
     /// Commits a drain again with a later time, so that only the acks of later lists confirm it.
-    async fn renew(&self, propose: Proposer<'_>, drain: &mut ActiveDrain) -> Result<(), OpsError> {
+    async fn renew(&self, writer: &Writer, drain: &mut ActiveDrain) -> Result<(), OpsError> {
         let now = self.connections.runtime().time();
         if !drain.is_maintenance {
             drain.at = drain_time(now, drain.at);
-            propose(proposal(&drain.service, &drain.address, Some(drain.at))).await?;
+            writer
+                .apply(proposal(&drain.service, &drain.address, Some(drain.at)))
+                .await?;
             return Ok(());
         }
 
@@ -497,7 +495,9 @@ impl Ops {
             at: drain.at,
             ..Maintenance::clone(&current)
         });
-        propose(Proposal::Maintenance(MaintenanceOperation::Begin(renewed))).await?;
+        writer
+            .apply(Proposal::Maintenance(MaintenanceOperation::Begin(renewed)))
+            .await?;
         Ok(())
     }
 
@@ -525,7 +525,7 @@ impl Ops {
     /// first that is incomplete, or else that of the last.
     async fn wait_for_all(
         &self,
-        propose: Proposer<'_>,
+        writer: &Writer,
         drains: &mut [ActiveDrain],
         deadline: Instant,
     ) -> Result<DrainReport, OpsError> {
@@ -545,10 +545,10 @@ impl Ops {
                 && let Some((_, current)) = self.service(&drain.service)?
                 && is_refilled(drain, &earlier, &current)
             {
-                self.renew(propose, drain).await?;
+                self.renew(writer, drain).await?;
             }
 
-            report = self.wait_until_drained(propose, drain, deadline).await?;
+            report = self.wait_until_drained(writer, drain, deadline).await?;
             if !report.drained {
                 report.unconfirmed_service = Some(ServiceKey::clone(&drain.service));
                 break;
@@ -562,7 +562,7 @@ impl Ops {
     /// again, and `drain` is updated.
     async fn wait_until_drained(
         &self,
-        propose: Proposer<'_>,
+        writer: &Writer,
         drain: &mut ActiveDrain,
         deadline: Instant,
     ) -> Result<DrainReport, OpsError> {
@@ -592,7 +592,7 @@ impl Ops {
                 // The lists have another instance now. The acks of the empty lists prove nothing,
                 // so a new drain waits for the next ones.
                 had_empty_lists = false;
-                self.renew(propose, drain).await?;
+                self.renew(writer, drain).await?;
                 continue;
             }
             had_empty_lists |= report.empty_lists > 0;
@@ -610,7 +610,7 @@ impl Ops {
             // last registration yet.
             if let Some(published) = self.registered_after(drain, drain.at)? {
                 *drain = self
-                    .begin_drain(propose, &drain.service, drain.address.clone(), published)
+                    .begin_drain(writer, &drain.service, drain.address.clone(), published)
                     .await?;
             }
         }

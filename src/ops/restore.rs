@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use futures_util::{StreamExt, stream};
+use roster_auth::{AuthError, Writer};
 use roster_cluster::raft::GroupError;
 use roster_engine::import::copy::proposal_for;
 use roster_model::{CommittedValue, HostPort, Override, Proposal, ServiceKey};
@@ -13,7 +13,7 @@ use roster_schema::{RestoreAction, RestoredValue, StepPlan};
 
 use crate::{
     Ops,
-    configs::batch::{AT_ONCE, BatchError, BatchSender},
+    configs::batch::{BatchError, BatchSender},
     plan::NO_INSTANCES,
 };
 
@@ -119,57 +119,35 @@ impl Ops {
     }
 
     /// Makes the proposals of [`Ops::prepare_restore`]. A rejected value is reported in its result,
-    /// and the others go on. Only a failure of the Raft group is an error.
+    /// and the others go on. Fails like [`Writer::apply_all`].
     pub async fn apply_restore(
         &self,
-        sender: &BatchSender,
+        writer: &Writer,
         restore: &mut Restore,
         proposals: Vec<Proposal>,
-    ) -> Result<(), GroupError> {
-        let mut stages = BTreeMap::<u8, Vec<_>>::new();
+    ) -> Result<(), AuthError> {
+        let mut stages = BTreeMap::<u8, (Vec<_>, Vec<_>)>::new();
         for ((index, value), proposal) in restore.differing.drain(..).zip(proposals) {
             if restore.results[index].error.is_none() {
-                stages
-                    .entry(restore_stage(&value))
-                    .or_default()
-                    .push((index, value, proposal));
+                let (keys, proposals) = stages.entry(restore_stage(&value)).or_default();
+                keys.push((index, value.key()));
+                proposals.push(proposal);
             }
         }
 
         // The values of one stage are restored concurrently, and the stages one after the other.
-        for stage in stages.into_values() {
-            let mut restoring = stream::iter(stage)
-                .map(|(index, value, proposal)| async move {
-                    (index, self.propose_restored(sender, &value, proposal).await)
-                })
-                .buffered(AT_ONCE);
-            while let Some((index, refusal)) = restoring.next().await {
-                restore.results[index].error = refusal?;
+        for (keys, proposals) in stages.into_values() {
+            let results = writer.apply_all(proposals).await?;
+            let state = self.group.state()?;
+            for ((index, key), result) in keys.into_iter().zip(results) {
+                restore.results[index].error = match result {
+                    Err(rejection) => Some(rejection.to_string()),
+                    // An override for a service without instances is accepted, but not stored.
+                    Ok(_) => state.get(&key).is_none().then(|| NO_INSTANCES.into()),
+                };
             }
         }
         Ok(())
-    }
-
-    /// Proposes a value of a backup. Returns the reason if the value is not stored.
-    async fn propose_restored(
-        &self,
-        sender: &BatchSender,
-        value: &CommittedValue,
-        proposal: Proposal,
-    ) -> Result<Option<String>, GroupError> {
-        let outcome = sender
-            .principal
-            .propose(&self.group, proposal, &sender.agent)
-            .await;
-        match outcome {
-            Ok(_) => match self.group.state()?.get(&value.key()) {
-                Some(_) => Ok(None),
-                // An override for a service without instances is accepted, but not stored.
-                None => Ok(Some(NO_INSTANCES.into())),
-            },
-            Err(GroupError::Rejected(refusal)) => Ok(Some(refusal.to_string())),
-            Err(error) => Err(error),
-        }
     }
 }
 

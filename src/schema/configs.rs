@@ -155,6 +155,10 @@ pub struct ChangeAuthor {
     pub author: CompactString,
     /// The reason for the change.
     pub message: CompactString,
+    /// Identifies the request, also in the audit trail. All versions that one import or restore
+    /// has written have the same id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub request_id: Option<u64>,
 }
 
 impl From<&ChangedBy> for ChangeAuthor {
@@ -164,6 +168,7 @@ impl From<&ChangedBy> for ChangeAuthor {
             address,
             author,
             message,
+            request_id,
             ..
         } = by.clone();
         Self {
@@ -171,6 +176,7 @@ impl From<&ChangedBy> for ChangeAuthor {
             address,
             author,
             message,
+            request_id,
         }
     }
 }

@@ -6,7 +6,7 @@
 //! `#[serde(default, skip_serializing_if = "…")]`. `docs/design/raft.md` says when it may be used.
 
 use bytes::Bytes;
-use roster_model::{CommittedValue, Proposal, ProposalId};
+use roster_model::{Command, CommittedValue, ProposalId};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use thiserror::Error;
 
@@ -67,14 +67,14 @@ pub fn decode_values(bytes: &[u8]) -> Result<Vec<CommittedValue>, DecodeError> {
     decode(bytes)
 }
 
-/// Encodes a proposal as an entry of the log carries it.
-pub fn encode_command(id: &ProposalId, proposal: &Proposal) -> Bytes {
-    encode(&(id, proposal))
+/// Encodes a command as an entry of the log carries it.
+pub fn encode_command(id: &ProposalId, command: &Command) -> Bytes {
+    encode(&(id, command))
 }
 
-/// Decodes the id and the proposal from the payload of a Raft log entry, which [`encode_command`]
+/// Decodes the id and the command from the payload of a Raft log entry, which [`encode_command`]
 /// wrote. Fails for invalid data.
-pub fn decode_command(bytes: &[u8]) -> Result<(ProposalId, Proposal), DecodeError> {
+pub fn decode_command(bytes: &[u8]) -> Result<(ProposalId, Command), DecodeError> {
     decode(bytes)
 }
 

@@ -10,10 +10,7 @@ use std::{
 
 use roster_cluster::{
     encryption::KeyRing,
-    raft::{
-        VersionFileError, check_version,
-        store::{Store, StoreError, read_snapshot},
-    },
+    raft::store::{StoreError, read_snapshot},
 };
 use roster_model::{ClusterVersion, DataTooOld};
 use serde_json::json;
@@ -23,9 +20,6 @@ use crate::support::{NodeProcess, eventually, group, leader, put_done, read, ros
 
 /// What a node logs after an upgrade.
 const RAISED: &str = "the cluster version was raised";
-
-/// The oldest release whose data can be read. Its directory also has the special samples.
-const FIRST_RELEASE: &str = "1.0.0-rc.1";
 
 /// Requests that make the data, each with a request that shows it and a text in the response.
 const DATA: [[&str; 3]; 7] = [
@@ -146,9 +140,8 @@ async fn write_release(to: &Path, data: &Path) {
     zip.finish().expect("is written");
 }
 
-fn unpack(release: &Path, to: &Path) {
-    let mut zip =
-        ZipArchive::new(File::open(release.join("data.zip")).expect("a file")).expect("a zip");
+fn unpack(archive: &Path, to: &Path) {
+    let mut zip = ZipArchive::new(File::open(archive).expect("a file")).expect("a zip");
     zip.extract(to).expect("is unpacked");
 }
 
@@ -177,7 +170,7 @@ fn releases() -> PathBuf {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_directory_and_the_backup_of_each_release_can_be_used() {
-    let own = releases().join(env!("CARGO_PKG_VERSION"));
+    let own = releases().join("next");
     if !own.join("data.zip").exists() {
         write_release(
             &own,
@@ -188,7 +181,7 @@ async fn the_data_directory_and_the_backup_of_each_release_can_be_used() {
         )
         .await;
         panic!(
-            "the data in {} was missing. It is written now; commit it with the release",
+            "the data in {} was missing. It is written now; commit it",
             own.display()
         );
     }
@@ -198,8 +191,11 @@ async fn the_data_directory_and_the_backup_of_each_release_can_be_used() {
     for release in all.filter(|path| path.is_dir()) {
         let dir = tempfile::tempdir().expect("a directory");
         let (kept, restored) = (dir.path().join("kept"), dir.path().join("restored"));
-        unpack(&release, &kept);
-        assert_has_all(&kept).await;
+        if release.join("data.zip").exists() {
+            unpack(&release.join("data.zip"), &kept);
+            assert_has_all(&kept).await;
+        }
+
         let place = [
             "--data",
             restored.to_str().expect("a text"),
@@ -214,7 +210,7 @@ async fn the_data_directory_and_the_backup_of_each_release_can_be_used() {
 #[test]
 fn a_data_directory_with_a_newer_cluster_version_is_refused_and_not_changed() {
     let dir = tempfile::tempdir().expect("a directory");
-    unpack(&releases().join(FIRST_RELEASE), dir.path());
+    unpack(&releases().join("next/data.zip"), dir.path());
     let line = format!("roster-cluster-version {}", ClusterVersion::NEWEST.0 + 1);
     let sealed = format!("{line} {:08x}\n", crc32fast::hash(line.as_bytes()));
     fs::write(dir.path().join("raft/version"), sealed).expect("is written");
@@ -249,32 +245,23 @@ fn assert_directory_is_refused(data: &Path, words: &str) {
 }
 
 #[test]
-fn data_of_a_development_build_is_refused_and_not_changed() {
-    const TOO_OLD: DataTooOld = DataTooOld(ClusterVersion(4));
-    let sample = releases().join(FIRST_RELEASE).join("version-4");
+fn a_data_directory_with_an_older_log_format_is_refused_and_not_changed() {
     let dir = tempfile::tempdir().expect("a directory");
-    let raft = dir.path().join("raft");
-    unpack(&sample, dir.path());
+    unpack(
+        &releases().join("1.0.0-rc.2/unsupported-data.zip"),
+        dir.path(),
+    );
+    assert_directory_is_refused(dir.path(), "Make a backup with the version that wrote it");
+}
 
-    let checked = check_version(&raft, ClusterVersion::NEWEST);
+#[test]
+fn a_backup_of_a_development_build_is_refused() {
+    let backup = releases().join("1.0.0-rc.1/backup-of-version-4");
+    let read = read_snapshot(&backup, &KeyRing::default());
     assert!(matches!(
-        checked,
-        Err(VersionFileError::DataTooOld(_, TOO_OLD))
+        read,
+        Err(StoreError::TooOld(_, DataTooOld(ClusterVersion(4))))
     ));
-    assert_directory_is_refused(dir.path(), "has cluster version 4");
-
-    // A recovery finds the version in the data itself.
-    fs::write(raft.join("version"), "damaged").expect("is written");
-    let recover = ["cluster", "recover", "--advertise", "127.0.0.1:8848"];
-    assert_refused(&recover, dir.path(), "has cluster version 4");
-
-    let (snapshot, _) = content(&raft.join("store/snapshots"))
-        .pop_first()
-        .expect("a snapshot");
-    for file in [snapshot, sample.join("backup")] {
-        let read = read_snapshot(&file, &KeyRing::default());
-        assert!(matches!(read, Err(StoreError::TooOld(_, TOO_OLD))));
-    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -295,34 +282,6 @@ async fn a_cluster_with_the_newest_version_has_no_upgrade_to_finish() {
         printed.trim(),
         json!({"clusterVersion": ClusterVersion::NEWEST}).to_string()
     );
-}
-
-#[test]
-fn a_replay_gives_the_state_of_the_release_that_wrote_the_log() {
-    for name in [".", "before-raise", "late-raise"] {
-        let sample = releases().join(FIRST_RELEASE).join(name);
-        let dir = tempfile::tempdir().expect("a directory");
-        unpack(&sample, dir.path());
-
-        let keys = KeyRing::default();
-        let (expected, meta) = read_snapshot(&sample.join("backup"), &keys).expect("is read");
-        let store = Store::open(&dir.path().join("raft/store"), &keys).expect("opens");
-
-        let replayed = store.shared().current();
-        assert_eq!(replayed.meta.last_log_id, meta.last_log_id, "{name}");
-        assert_eq!(replayed.state.hash(), expected.hash(), "{name}");
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn data_from_before_the_first_raise_is_used_and_the_raise_is_logged() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let data = dir.path().join("data");
-    unpack(&releases().join(FIRST_RELEASE).join("before-raise"), &data);
-
-    let node = start(&data).await;
-    assert_eq!(read(&node.address, "ledger", 1).await, Ok(Some(7)));
-    eventually("the raise is logged", async || node.log().contains(RAISED)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

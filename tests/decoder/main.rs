@@ -4,6 +4,7 @@
 
 mod raft_data;
 mod releases;
+mod replay;
 
 use proptest::{prelude::*, sample::Index};
 use prost::Message;

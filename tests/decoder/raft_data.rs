@@ -6,14 +6,14 @@ use std::{fmt::Debug, sync::Arc};
 use proptest::prelude::*;
 use roster_model::{
     AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, AppliedConfig, Audience,
-    AuditRecord, AuditedRequest, Cause, ChangedBy, ClusterMetadata, ClusterVersion, CommittedKey,
-    CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event,
-    EventKind, EvictedMember, EvictionOperation, ExpiredValue, FormerConfig, HealthChecker,
-    HostKey, HybridTime, Instance, InstanceDiff, InstanceId, Logouts, Maintenance,
-    MaintenanceOperation, Metadata, MetadataOperation, Migration, Namespace, NamespaceOperation,
-    OldPassword, Origin, OriginOperation, OriginSettings, Outcome, Override, Permission,
-    PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote,
-    Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
+    AuditRecord, AuditedRequest, Cause, ChangedBy, ClusterMetadata, ClusterVersion, Command,
+    CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey,
+    ConfigOperation, Event, EventKind, EvictedMember, EvictionOperation, ExpiredValue,
+    FormerConfig, HealthChecker, HostKey, HybridTime, Instance, InstanceDiff, InstanceId, Logouts,
+    Maintenance, MaintenanceOperation, Metadata, MetadataOperation, Migration, Namespace,
+    NamespaceOperation, OldPassword, Origin, OriginOperation, OriginSettings, Outcome, Override,
+    Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError,
+    Remote, Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
     StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd, WriteMode,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
@@ -188,6 +188,7 @@ fn config() -> Config {
         address: "10.0.0.1".into(),
         author: "ci".into(),
         message: "m".into(),
+        request_id: None,
     };
     let attributes = ConfigAttributes {
         format: ConfigFormat::Yaml,
@@ -301,7 +302,7 @@ fn proposals() -> Vec<Proposal> {
             cluster: "c".into(),
             metadata: ClusterMetadata::default(),
         }),
-        Proposal::Requested(requester(), Box::new(Proposal::Metadata(drain))),
+        Proposal::Metadata(drain),
     ];
     proposals.extend(checkers().map(|checker| {
         let (service, cluster) = (service(), ("c".into(), cluster(checker)));
@@ -335,17 +336,10 @@ fn proposals() -> Vec<Proposal> {
     proposals.push(Proposal::Access(AccessOperation::SetRevocation(
         revocation(),
     )));
-    let limits = StorageLimits {
-        total: 1 << 20,
-        quota: Some(9),
-    };
-    let limited = Box::new(Proposal::ConfirmBackup(6));
-    proposals.push(Proposal::Limited(limits, limited));
     for mode in [WriteMode::Apply, WriteMode::ForcedApply] {
         let operations = config_operations().map(|operation| operation.with_mode(mode));
         proposals.extend(operations.map(Proposal::Config));
     }
-    proposals.push(Proposal::ConfirmBackup(7).audited(audited_request()));
     proposals.push(Proposal::RecordMemberChange(Box::new(audited_request())));
     proposals.extend(rotation_operations().map(Proposal::Access));
     let maintenances = [
@@ -353,6 +347,9 @@ fn proposals() -> Vec<Proposal> {
         MaintenanceOperation::End(maintenance().host),
     ];
     proposals.extend(maintenances.map(Proposal::Maintenance));
+    let mut requested = ConfigOperation::publish(config());
+    requested.changed_by_mut().request_id = Some(3);
+    proposals.push(Proposal::Config(requested));
     proposals
 }
 
@@ -592,17 +589,27 @@ fn encoded<T: Serialize + DeserializeOwned + PartialEq + Debug>(
 
 /// All kinds of proposals, as log entries carry them. New ones belong at the end.
 pub fn commands() -> Vec<Vec<u8>> {
-    let checked = |(proposal, number): (Proposal, u64)| {
+    let complete = Command {
+        limits: Some(StorageLimits {
+            total: 1 << 20,
+            quota: Some(9),
+        }),
+        ..Command::audited(Proposal::ConfirmBackup(7), audited_request())
+    };
+    let plain = proposals().into_iter().map(Command::from);
+
+    let checked = |(command, number): (Command, u64)| {
         let id = ProposalId {
             origin: 1 << 64 | 2,
             number,
             oldest: 7,
         };
-        let bytes = encode_command(&id, &proposal);
-        assert_eq!(decode_command(&bytes), Ok((id, proposal)));
+        let bytes = encode_command(&id, &command);
+        assert_eq!(decode_command(&bytes), Ok((id, command)));
         bytes.to_vec()
     };
-    proposals().into_iter().zip(9..).map(checked).collect()
+    let commands = [complete].into_iter().chain(plain);
+    commands.zip(9..).map(checked).collect()
 }
 
 #[test]

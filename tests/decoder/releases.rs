@@ -1,10 +1,13 @@
 //! The bytes of each release, in `tests/releases`. All later versions must decode them, and encode
 //! the same values to the same bytes.
 //!
-//! A file has one sample on each line, in Base64. A sample may be added to this version, but never
-//! changed. `tests/releases/README.md` names the exception for messages between nodes.
+//! A file has one sample on each line, in Base64. `tests/releases/README.md` says when the samples
+//! may be renewed.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
@@ -21,39 +24,42 @@ use roster_wire::proto::{
 
 use crate::raft_data;
 
-/// Compares the file `name` of each release with the samples of this version. Writes it for a
-/// version that has none yet.
-pub fn assert_unchanged(name: &str, samples: &[Vec<u8>]) {
+/// The lines of the file `name` of each release that has it, with the path of the file. If the next
+/// release has no such file, writes `lines` to it and fails.
+pub fn samples_of_releases(name: &str, lines: &[String]) -> Vec<(PathBuf, String)> {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
-    let lines: Vec<String> = samples
-        .iter()
-        .map(|sample| BASE64_STANDARD.encode(sample))
-        .collect();
-    let own = releases.join(env!("CARGO_PKG_VERSION")).join(name);
-    if !own.exists() {
-        fs::create_dir_all(own.parent().expect("a directory")).expect("is made");
-        fs::write(&own, lines.join("\n") + "\n").expect("is written");
+    let next = releases.join("next").join(name);
+    if !next.exists() {
+        fs::create_dir_all(next.parent().expect("a directory")).expect("is made");
+        fs::write(&next, lines.join("\n") + "\n").expect("is written");
         panic!(
-            "{} was missing. It is written now; commit it with the release",
-            own.display()
+            "{} was missing. It is written now; commit it",
+            next.display()
         );
     }
-    for release in fs::read_dir(releases)
-        .expect("a directory")
-        .map(|entry| entry.expect("an entry").path())
-    {
-        let released = if release.is_dir() {
-            fs::read_to_string(release.join(name)).expect("a file")
-        } else {
-            continue;
-        };
+
+    let mut samples = Vec::new();
+    for release in fs::read_dir(releases).expect("a directory") {
+        let file = release.expect("an entry").path().join(name);
+        if file.exists() {
+            let text = fs::read_to_string(&file).expect("a file");
+            samples.push((file, text));
+        }
+    }
+    samples
+}
+
+/// Checks that this version still has each sample in the file `name` of each release.
+pub fn assert_unchanged(name: &str, samples: &[Vec<u8>]) {
+    let lines = Vec::from_iter(samples.iter().map(|sample| BASE64_STANDARD.encode(sample)));
+    for (release, released) in samples_of_releases(name, &lines) {
         if let Some(line) = released
             .lines()
             .find(|line| !lines.iter().any(|own| own == line))
         {
             let bytes = BASE64_STANDARD.decode(line).expect("Base64");
             panic!(
-                "{} encoded a sample of {name} in another way: {}",
+                "a sample in {} is encoded in another way now: {}",
                 release.display(),
                 bytes.escape_ascii()
             );

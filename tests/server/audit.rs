@@ -54,7 +54,8 @@ async fn a_namespace_has_its_configs_its_services_and_the_permissions_for_it() {
         operations(&node, &admin, "namespace=prod-eu").await,
         expected
     );
-    expected.push("grantNamespace");
+    // One entry for the permission, and one for the role of the user.
+    expected.extend(["grantNamespace"; 2]);
     assert_eq!(operations(&node, &admin, "namespace=prod").await, expected);
 
     user(&node, &admin, "of-nacos", ":*:*", "r").await;

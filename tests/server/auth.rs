@@ -398,7 +398,7 @@ async fn the_audit_trail_shows_who_changed_what_and_with_which_result() {
         ["removeService", "protectService", "updateInstance"]
     );
     let (refused, protected, updated) = (&trail[0], &trail[1], &trail[2]);
-    assert_eq!(refused["status"], 400);
+    assert_eq!(refused["status"], 409);
     assert_eq!(protected["after"]["protectThreshold"], 0.5, "{protected}");
 
     assert_eq!(updated["user"], "nacos");

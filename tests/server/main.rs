@@ -54,6 +54,7 @@ mod tls;
 mod udp;
 mod unserved;
 mod watch;
+mod writes;
 mod xds;
 
 use roster_test_support::Timers;

@@ -8,7 +8,7 @@ use roster_api::{
     http::{Api, Process},
     router::{http_router, http_routes},
 };
-use roster_auth::{Authorizer, audit::AuditTrail};
+use roster_auth::{Authorizer, Writer, audit::AuditTrail};
 use roster_bridge::Bridges;
 use roster_cluster::{
     peer::{PeerSettings, Peers},
@@ -18,7 +18,7 @@ use roster_engine::{
     node::{Input, Membership, Reply},
     state_machine::State,
 };
-use roster_model::{ExpiredValue, NodeId, Proposal, ProposalId};
+use roster_model::{Command, ExpiredValue, NodeId, Proposal, ProposalId};
 use roster_ops::{Ops, watch::Watches};
 use roster_runtime::{DataDir, Runtime, connection::Connections, metrics::Metrics};
 use roster_settings::RawSettings;
@@ -118,7 +118,7 @@ impl InstantConsensus {
             };
             let things: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
             if !things.is_empty() {
-                self.propose(Proposal::Forget(things))
+                Writer::apply_for_node(&*self, Proposal::Forget(things))
                     .await
                     .expect("never refused");
             }
@@ -128,9 +128,9 @@ impl InstantConsensus {
 
 #[tonic::async_trait]
 impl Consensus for InstantConsensus {
-    async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
-        let Reply::Validated(Some(proposal)) =
-            self.runtime.handle(Input::Validate(Box::new(proposal)))?
+    async fn propose(&self, command: Command) -> Result<Reply, GroupError> {
+        let Reply::Validated(Some(command)) =
+            self.runtime.handle(Input::Validate(Box::new(command)))?
         else {
             return Ok(Reply::Done);
         };
@@ -142,7 +142,7 @@ impl Consensus for InstantConsensus {
                 number: *number,
                 oldest: *number,
             };
-            state.apply(&id, *proposal)
+            state.apply(&id, *command)
         };
         self.runtime.handle(Input::Committed(applied.changes))?;
         Ok(Reply::of(applied.outcome)?)
@@ -150,5 +150,9 @@ impl Consensus for InstantConsensus {
 
     async fn catch_up(&self) -> Result<(), GroupError> {
         Ok(())
+    }
+
+    fn state(&self) -> Result<State, GroupError> {
+        Ok(self.machine.lock().0.clone())
     }
 }

@@ -2,7 +2,7 @@
 //! and write through it.
 
 use std::sync::{
-    Arc,
+    Arc, OnceLock,
     atomic::{AtomicBool, Ordering::Relaxed},
 };
 
@@ -12,15 +12,14 @@ use axum::{
     response::Response,
 };
 use compact_str::CompactString;
-use parking_lot::Mutex;
-use roster_auth::{AuthError, AuthMode, Authorized, Credentials, Principal};
+use roster_auth::{AuthError, AuthMode, Authorized, Credentials, Principal, Writer};
 use roster_cluster::raft::MemberChange;
 use roster_engine::{
     acl::{AccessTarget, Need, OperationId, Protected},
     node::{Reader, Reply},
 };
-use roster_model::{AuditedRequest, Language, Proposal, limits::SMALL_BODY_BYTES};
-use roster_ops::plan::may_see;
+use roster_model::{AuditedRequest, ChangedBy, Language, Proposal, limits::SMALL_BODY_BYTES};
+use roster_ops::{configs::batch::BatchSender, plan::may_see};
 use roster_runtime::{
     Quoted,
     connection::{BudgetError, Connection, RequestMemory},
@@ -29,7 +28,7 @@ use roster_schema::ErrorCode;
 
 use crate::http::{
     Api, ApiError, ApiVersion, BodyError, ReceivedBody, Request, RequestBody,
-    audit::AuditedChange,
+    audit::recorded_params,
     caller::{self, CallerHeaders, ClientAddress, HeaderLogin},
     enveloped, error_object,
     params::{BodyFormat, Params, ParamsError},
@@ -56,9 +55,8 @@ pub struct Context {
     is_native: bool,
     /// Whether the handler has asked for a permission.
     is_authorized: AtomicBool,
-    /// Whether a proposal of this request has been committed.
-    has_committed: AtomicBool,
-    change: Mutex<Option<Box<AuditedChange>>>,
+    /// Created on first use, because most requests neither write persistent data nor are audited.
+    writer: OnceLock<Writer>,
     /// Set if the request is only a step of a plan.
     planning: Option<Box<Planning>>,
 }
@@ -108,7 +106,7 @@ fn refuse_cross_site(api: &Api, route: &Route, head: &Parts) -> Option<Response>
 impl Context {
     /// Creates the context from parts that are known already. Unlike `open`, it authenticates
     /// nobody, reads no body and checks no permission.
-    pub(crate) fn new(
+    fn new(
         api: Arc<Api>,
         operation: OperationId,
         head: Parts,
@@ -125,8 +123,7 @@ impl Context {
             operation,
             is_native: false,
             is_authorized: AtomicBool::new(false),
-            has_committed: AtomicBool::new(false),
-            change: Mutex::default(),
+            writer: OnceLock::new(),
             memory: RequestMemory::default(),
             planning: None,
         }
@@ -365,6 +362,17 @@ impl Context {
         self.principal.clone()
     }
 
+    /// The sender of an operation on several values, which checks the permission for each of them.
+    /// `by` is the author that the history of each changed config shows.
+    pub fn batch_sender(&self, by: ChangedBy) -> BatchSender {
+        self.defer_authorization();
+        BatchSender {
+            writer: self.writer().clone(),
+            by,
+            memory: self.memory.clone(),
+        }
+    }
+
     /// Notes that the handler has asked for a permission, and that the sender depends on it.
     fn mark_authorized(&self, value: &dyn Protected) {
         self.is_authorized.store(true, Relaxed);
@@ -375,24 +383,19 @@ impl Context {
         }
     }
 
-    /// Begins the audit entry of this request with `value` as its target, unless one was begun
-    /// already.
-    pub fn audit(&self, value: &impl Protected) {
-        if self.planning.is_some() {
-            return;
-        }
-        self.change
-            .lock()
-            .get_or_insert_with(|| Box::new(AuditedChange::begin(self, &value.target())));
+    /// The writer of this request.
+    pub fn writer(&self) -> &Writer {
+        self.writer.get_or_init(|| {
+            let params = recorded_params(self);
+            Writer::new(&self.principal, self.operation, self.agent(), params)
+        })
     }
 
-    /// For a change that does not go through [`Self::propose`]: names its `subject` in the audit
-    /// entry, and returns what makes all nodes keep a record of it.
-    pub(crate) fn audit_subject(&self, subject: String) -> AuditedRequest {
-        self.change
-            .lock()
-            .get_or_insert_with(|| Box::new(AuditedChange::begin(self, &AccessTarget::Server)))
-            .set_subject(self, subject)
+    /// Audits this request with `value` as its target, unless it is audited already.
+    pub fn audit(&self, value: &impl Protected) {
+        if !self.is_plan() {
+            self.writer().audit_request(&value.target());
+        }
     }
 
     /// Names the member in the audit entry, and returns what the leader must record with the
@@ -402,7 +405,7 @@ impl Context {
             MemberChange::Join(address)
             | MemberChange::Remove(address)
             | MemberChange::SetSuffrage(address, _) => {
-                Some(self.audit_subject(format!("node {address}")))
+                Some(self.writer().audit_member_change(address))
             }
             MemberChange::Transfer(_) | MemberChange::FinishUpgrade => None,
         }
@@ -414,39 +417,21 @@ impl Context {
         Ok(self.api.reader(&self.authorize(AccessTarget::Server)?))
     }
 
-    /// Proposes a change to the Raft group, and waits until it is applied. Adds the details of the
-    /// change to the request's audit entry, if it has one, and then lets all nodes keep a record of
-    /// the change. Fails if the sender has too many proposals in progress, or if the group rejects
-    /// the change or cannot commit it.
-    pub async fn propose(&self, proposal: Authorized<Proposal>) -> Result<Reply, AuthError> {
-        // Clients deregister their own instances all the time, but only people and tools remove
-        // persistent ones.
-        if self.operation == OperationId::DeregisterInstance {
-            self.audit(&*proposal);
-        }
-        let mut proposal = proposal.into_inner();
-        if let Some(change) = &mut *self.change.lock() {
-            change.refine_subject(self, &proposal);
-            let request = change.replicated(self, &proposal);
-            if matches!(
-                proposal,
-                Proposal::Instance(_) | Proposal::Metadata(_) | Proposal::Maintenance(_)
-            ) {
-                proposal = Proposal::Requested(self.principal.requester(), Box::new(proposal));
-            }
-            proposal = proposal.audited(request);
-        }
-        let _place = self.principal.reserve_proposal_slots(&proposal)?;
-        let reply = self.api.group.propose(proposal).await?;
-        self.has_committed.store(true, Relaxed);
-        Ok(reply)
+    /// Authorizes a persistent change, and makes it with [`Writer::apply`].
+    pub async fn apply(&self, change: Proposal) -> Result<Reply, AuthError> {
+        self.authorize(&change)?;
+        self.writer().apply(change).await
     }
 
-    /// The response to an error of a native handler. After a committed proposal it never claims
-    /// that nothing has changed, so handlers with several steps need not care.
+    /// The response to an error of a native handler. A handler may also fail to read after it has
+    /// made a change, which is a partial failure too.
     pub(crate) fn error_response(&self, mut error: ApiError) -> Response {
-        if self.has_committed.load(Relaxed) {
-            error = error.after_partial_change();
+        if error.status == StatusCode::SERVICE_UNAVAILABLE
+            && let Some(writer) = self.writer.get()
+            && let Some(partial) =
+                writer.partial_failure(&error.clone().body(Language::English).message)
+        {
+            error = partial.into();
         }
         error.response(self.language())
     }
@@ -468,28 +453,18 @@ impl Context {
 
     /// Ends the request, and writes its audit entry. As a safety net, if the handler checked no
     /// permission, only admins get a successful response.
-    pub(crate) async fn close(mut self, mut response: Response) -> Response {
+    pub(crate) async fn close(self, mut response: Response) -> Response {
         if response.status().is_success()
             && !self.is_authorized.load(Relaxed)
             && let Err(why) = self.authorize(AccessTarget::Server)
         {
             return self.refusal(why);
         }
-        if let Some(change) = self.change.get_mut().take() {
-            change.end(&self, response.status()).await;
+        if let Some(writer) = self.writer.get() {
+            writer.finish(response.status().as_u16()).await;
         }
         response.extensions_mut().insert(self.principal.quota_key());
         response
-    }
-}
-
-impl Drop for Context {
-    /// Writes the audit entry of a request that was cut off by a hang-up or a timeout, because its
-    /// change may still happen.
-    fn drop(&mut self) {
-        if let Some(change) = self.change.get_mut().take() {
-            drop(change.end(self, StatusCode::GATEWAY_TIMEOUT));
-        }
     }
 }
 

@@ -41,7 +41,7 @@ const SUGGESTION: &str = "suggestion";
 const CHALLENGE: HeaderValue = HeaderValue::from_static("Bearer realm=\"roster\"");
 
 /// An error of Roster's own API.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ApiError {
     pub(super) status: StatusCode,
     code: ErrorCode,
@@ -122,19 +122,6 @@ impl ApiError {
     pub fn unconfirmed_by(mut self, silent: &[CompactString]) -> Self {
         self.unresponsive_nodes = silent.to_vec();
         self
-    }
-
-    /// Corrects the error of a request that has already made a part of its change. Status 503
-    /// promises that nothing has changed, so such an error gets status 504 (outcome unknown).
-    pub(crate) fn after_partial_change(self) -> Self {
-        if self.status != StatusCode::SERVICE_UNAVAILABLE {
-            return self;
-        }
-
-        let cause = self.body(Language::English).message;
-        Self::new(StatusCode::GATEWAY_TIMEOUT, ErrorCode::OutcomeUnknown).because(format!(
-            "the earlier steps of the change have taken effect, but this one failed: {cause}"
-        ))
     }
 
     fn detail(&self, wanted: &str) -> Option<&str> {
@@ -352,7 +339,7 @@ impl ApiError {
             )
             | GroupError::Busy => ErrorCode::Unavailable,
             GroupError::Unavailable(_) => ErrorCode::NoQuorum,
-            GroupError::Unknown(_) => ErrorCode::OutcomeUnknown,
+            GroupError::Unknown(_) | GroupError::Partial { .. } => ErrorCode::OutcomeUnknown,
         };
         Self::new(error.status(), code)
     }
@@ -430,10 +417,7 @@ impl From<BatchError> for ApiError {
                 Self::not_found(ErrorCode::NamespaceNotFound).with("namespace", id)
             }
             BatchError::Invalid(_) => bad_request(error),
-            // Some configs were changed, whatever has stopped the batch.
-            BatchError::Interrupted(.., ref why) => {
-                Self::new(why.status(), ErrorCode::OutcomeUnknown).because(&error)
-            }
+            BatchError::Rejected(..) => Self::conflict(ErrorCode::Conflict).because(error),
         }
     }
 }

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use axum::{body::Bytes, http::request::Parts, response::Response, routing::MethodFilter};
+use axum::{http::request::Parts, response::Response, routing::MethodFilter};
 use futures_util::future::BoxFuture;
 use roster_engine::acl::{Need, OperationId, Scope};
 use roster_model::limits::{MEDIUM_BODY_BYTES, SMALL_BODY_BYTES};
@@ -92,10 +92,6 @@ pub trait VersionedHandler: Sync {
         route: &'a Route,
         version: ApiVersion,
     ) -> BoxFuture<'a, Response>;
-
-    /// Runs a read operation, and returns its JSON without a wrapper. `None` if the operation fails
-    /// or does not answer with JSON at once.
-    fn read_json(&self, context: &Context, route: &Route, version: ApiVersion) -> Option<Bytes>;
 
     /// The HTTP statuses of its errors, in addition to 400 for wrong parameters.
     fn error_statuses(&self) -> &'static [u16];

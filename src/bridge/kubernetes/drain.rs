@@ -10,6 +10,7 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
+use roster_auth::Writer;
 use roster_cluster::raft::GroupError;
 use roster_engine::registry::{ServiceView, Views, WatchEvent, WatchScope, Watcher, address};
 use roster_model::{Address, HybridTime, MetadataOperation, Origin, Proposal, ServiceKey};
@@ -292,10 +293,7 @@ impl KubernetesSession<'_> {
             address: change.instance.address.clone(),
             at: change.at,
         };
-        self.task
-            .group
-            .propose(Proposal::Metadata(operation))
-            .await?;
+        Writer::apply_for_node(&*self.task.group, Proposal::Metadata(operation)).await?;
         Ok(change)
     }
 }

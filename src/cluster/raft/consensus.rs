@@ -2,7 +2,7 @@
 
 use compact_str::CompactString;
 use roster_engine::{node::Reply, state_machine::State};
-use roster_model::{AuditedRequest, HealthReport, LeaderContact, Proposal, Suffrage};
+use roster_model::{AuditedRequest, Command, HealthReport, LeaderContact, Suffrage};
 
 use crate::raft::{Backup, GroupError, KeyUsage, Status};
 
@@ -28,8 +28,8 @@ pub enum MemberChange {
 pub trait Consensus: Send + Sync {
     /// Validates a change of persistent data, and commits it through the Raft leader. After `Ok`,
     /// this node has applied the change. After `GroupError::Unknown` the change may still be made;
-    /// all other errors mean that it was not made.
-    async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError>;
+    /// all other errors mean that it was not made. Only `roster_auth::Writer` may call this.
+    async fn propose(&self, command: Command) -> Result<Reply, GroupError>;
 
     /// Waits until this node has applied every change that was acknowledged before the call, as a
     /// strong read needs. Fails if no leader confirms that in time, or if this node's data differs

@@ -30,6 +30,17 @@ pub enum GroupError {
     /// The change may have been made, or may still be made. Read before you repeat it.
     #[error("the outcome is unknown: {0}; the change may still be made, read before repeating it")]
     Unknown(String),
+    /// A request with several changes has failed after some of them.
+    #[error(
+        "the request was applied only in part: {applied} of its changes took effect before it \
+         failed ({cause}); read the current state before you repeat it"
+    )]
+    Partial {
+        /// How many changes were made. Those that were in progress may be made too.
+        applied: usize,
+        /// Why the rest failed.
+        cause: String,
+    },
     /// Too many requests are under way. Nothing changed. Try again after a moment.
     #[error("too many changes are under way; nothing was changed, try again")]
     Busy,
@@ -53,7 +64,20 @@ impl GroupError {
             Self::Rejected(NodeError::Recovering | NodeError::Unavailable(_) | NodeError::Late)
             | Self::Unavailable(_)
             | Self::Busy => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
+            Self::Unknown(_) | Self::Partial { .. } => StatusCode::GATEWAY_TIMEOUT,
+        }
+    }
+
+    /// What went wrong, without saying whether anything has changed.
+    pub fn cause(&self) -> String {
+        match self {
+            Self::Rejected(rejection) => rejection.to_string(),
+            Self::Unavailable(cause)
+            | Self::Unknown(cause)
+            | Self::Conflict(cause)
+            | Self::Partial { cause, .. } => cause.clone(),
+            Self::Busy => "too many changes were in progress".into(),
+            Self::NoMember(address) => format!("{address} is not a member"),
         }
     }
 }

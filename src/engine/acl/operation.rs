@@ -70,21 +70,11 @@ macro_rules! is_given {
     };
 }
 
-macro_rules! given_id {
-    () => {
-        None
-    };
-    ($id:ident) => {
-        Some(OperationId::$id)
-    };
-}
-
-/// Each entry: the operation, its name, and its need. If it is `Audited`, also the operation whose
-/// answer shows what changes.
+/// Each entry: the operation, its name, its need, and whether it is `Audited`.
 macro_rules! operations {
     ($(
         $(#[doc = $summary:literal])+
-        $id:ident $name:literal $need:expr $(, $audited:ident $($shown_by:ident)?)?;
+        $id:ident $name:literal $need:expr $(, $audited:ident)?;
     )*) => {
         /// An operation, whatever protocol it is requested over.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,12 +107,6 @@ macro_rules! operations {
             /// all the time.
             pub const fn is_audited(self) -> bool {
                 match self { $(Self::$id => is_given!($($audited)?),)* }
-            }
-
-            /// The read operation that, with the same parameters, returns what this operation
-            /// changes. The audit trail uses it for the values before and after.
-            pub const fn shown_by(self) -> Option<Self> {
-                match self { $(Self::$id => given_id!($($($shown_by)?)?),)* }
             }
         }
     };
@@ -159,14 +143,14 @@ operations! {
     RegisterOrBeatInstance "registerOrBeatInstance" Write(Service);
     /// Sets weight, `enabled` and metadata of an instance. Values that are left out are reset. The
     /// values that the client publishes are kept and hidden.
-    UpdateInstance "updateInstance" Write(Service), Audited GetInstance;
+    UpdateInstance "updateInstance" Write(Service), Audited;
     /// Sets weight, `enabled` or metadata of an existing instance. Values that are left out are
     /// kept.
-    AmendInstance "amendInstance" Write(Service), Audited GetInstance;
+    AmendInstance "amendInstance" Write(Service), Audited;
     /// Sets weight or `enabled` of an instance, and returns the values before and after.
-    OverrideInstance "overrideInstance" Write(Service), Audited GetInstance;
+    OverrideInstance "overrideInstance" Write(Service), Audited;
     /// Takes an instance out of all lists, and waits until nobody uses it any more.
-    DrainInstance "drainInstance" Write(Service), Audited GetInstance;
+    DrainInstance "drainInstance" Write(Service), Audited;
     /// Drains the instances of all services at an IP address and port. Each service needs the
     /// permission.
     DrainAllInstances "drainAllInstances" Write(Service), Audited;
@@ -178,26 +162,26 @@ operations! {
     /// maintenance. What the user may not read is left out.
     ListDisabledInstances "listDisabledInstances" Login;
     /// Adds metadata to instances.
-    AddInstancesMetadata "addInstancesMetadata" Write(Service), Audited GetInstance;
+    AddInstancesMetadata "addInstancesMetadata" Write(Service), Audited;
     /// Removes metadata that was added to instances, by key. Metadata that the clients publish
     /// stays.
-    RemoveInstancesMetadata "removeInstancesMetadata" Write(Service), Audited GetInstance;
+    RemoveInstancesMetadata "removeInstancesMetadata" Write(Service), Audited;
     /// Lists the names of the services of a group in pages, and the number of all.
     ListServiceNames "listServiceNames" Read(Group);
     /// Creates a service without instances.
-    CreateService "createService" Write(Service), Audited GetService;
+    CreateService "createService" Write(Service), Audited;
     /// Replaces protection threshold, metadata and selector of a service.
-    UpdateService "updateService" Write(Service), Audited GetService;
+    UpdateService "updateService" Write(Service), Audited;
     /// Deletes a service that has no instances, with its settings.
-    RemoveService "removeService" Write(Service), Audited GetService;
+    RemoveService "removeService" Write(Service), Audited;
     /// Returns the settings of a service and its clusters.
     GetService "getService" Read(Service);
     /// Lists the types of selectors.
     ListSelectorTypes "listSelectorTypes" Login;
     /// Replaces the settings of a cluster of a service.
-    UpdateCluster "updateCluster" Write(Service), Audited GetService;
+    UpdateCluster "updateCluster" Write(Service), Audited;
     /// Sets the health of a persistent instance. The health check of its cluster must be `NONE`.
-    SetHealth "setHealth" Write(Service), Audited GetInstance;
+    SetHealth "setHealth" Write(Service), Audited;
     /// Lists the types of health checks, with their settings.
     ListHealthCheckers "listHealthCheckers" Login;
     /// Returns a greeting.
@@ -237,17 +221,17 @@ operations! {
     /// Returns whether a namespace with this id exists, as a boolean or as 1 or 0.
     ExistsNamespace "existsNamespace" Login;
     /// Creates a namespace.
-    CreateNamespace "createNamespace" Admin, Audited GetNamespace;
+    CreateNamespace "createNamespace" Admin, Audited;
     /// Changes name and description of a namespace. It is not an error if the namespace does not
     /// exist.
-    UpdateNamespace "updateNamespace" Admin, Audited GetNamespace;
+    UpdateNamespace "updateNamespace" Admin, Audited;
     /// Deletes a namespace, but not its services. It is not an error if the namespace does not
     /// exist.
-    DeleteNamespace "deleteNamespace" Admin, Audited GetNamespace;
+    DeleteNamespace "deleteNamespace" Admin, Audited;
     /// Shows all switches of the server.
     GetSwitches "getSwitches" Login;
     /// Sets one switch. An unknown name is not an error, and changes nothing.
-    SetSwitch "setSwitch" Admin, Audited GetSwitches;
+    SetSwitch "setSwitch" Admin, Audited;
     /// Returns the status of the server, and numbers of services and clients. Clients use it as a
     /// health check.
     GetMetrics "getMetrics" Nothing;
@@ -340,25 +324,25 @@ operations! {
     /// Ends a subscription. The answer has no instances if the user may not read them.
     Unsubscribe "unsubscribe" Login;
     /// Sets the protection threshold of a service.
-    ProtectService "protectService" Write(Service), Audited GetService;
+    ProtectService "protectService" Write(Service), Audited;
     /// Returns the health check of a cluster.
     GetHealthCheck "getHealthCheck" Read(Service);
     /// Replaces the health check of a cluster.
-    SetHealthCheck "setHealthCheck" Write(Service), Audited GetService;
+    SetHealthCheck "setHealthCheck" Write(Service), Audited;
     /// Returns a config.
     GetConfig "getConfig" Read(Config);
     /// Creates a config, or replaces its text. If the request names an MD5, only if the config
     /// still has it.
-    PublishConfig "publishConfig" Write(Config), Audited GetConfig;
+    PublishConfig "publishConfig" Write(Config), Audited;
     /// Removes a config with its gray releases, or stops one gray release. It is not an error if
     /// there is none. Former versions stay.
-    RemoveConfig "removeConfig" Write(Config), Audited GetConfig;
+    RemoveConfig "removeConfig" Write(Config), Audited;
     /// Removes the configs with these ids. Unknown ids are skipped.
-    RemoveConfigs "removeConfigs" Write(Configs);
+    RemoveConfigs "removeConfigs" Write(Configs), Audited;
     /// Changes the description and the tags of a config.
-    DescribeConfig "describeConfig" Write(Config), Audited GetConfig;
+    DescribeConfig "describeConfig" Write(Config), Audited;
     /// Gives the content of a gray release to all clients, and stops the gray release.
-    PromoteGrayRelease "promoteGrayRelease" Write(Config), Audited GetConfig;
+    PromoteGrayRelease "promoteGrayRelease" Write(Config), Audited;
     /// Returns the gray release of a config for some addresses.
     GetBeta "getBeta" Read(Config);
     /// Compares a config with a draft.
@@ -366,11 +350,11 @@ operations! {
     /// Returns configs as a zip file.
     ExportConfigs "exportConfigs" Read(Configs);
     /// Creates configs from a zip file.
-    ImportConfigs "importConfigs" Write(Configs);
+    ImportConfigs "importConfigs" Write(Configs), Audited;
     /// Tells what some changes would do, without making them. Each needs its own permission.
     PlanChanges "planChanges" Login;
     /// Copies configs.
-    CloneConfigs "cloneConfigs" Write(Configs);
+    CloneConfigs "cloneConfigs" Write(Configs), Audited;
     /// Lists the clients on all nodes that listen to a config, with the MD5 of their content.
     ListConfigListeners "listConfigListeners" Read(Config);
     /// Lists the configs that the clients at an address listen to, with the MD5 of their content.
@@ -386,7 +370,7 @@ operations! {
     /// Lists the versions of a config, the newest first. A removed config has them, too.
     ListConfigVersions "listConfigVersions" Read(Config);
     /// Gives a config the text of a former version.
-    RestoreConfig "restoreConfig" Write(Config), Audited GetConfig;
+    RestoreConfig "restoreConfig" Write(Config), Audited;
     /// Returns the metrics of the node for Prometheus.
     GetMetricsPage "getMetricsPage" Nothing;
     /// Lists the pages below `/actuator`.
@@ -396,9 +380,9 @@ operations! {
     /// Returns the state of the cluster and of its Raft group.
     GetCluster "getCluster" Login;
     /// Adds a node to the cluster.
-    JoinCluster "joinCluster" Admin, Audited ListNodeAddresses;
+    JoinCluster "joinCluster" Admin, Audited;
     /// Removes a node from the cluster.
-    RemoveNode "removeNode" Admin, Audited ListNodeAddresses;
+    RemoveNode "removeNode" Admin, Audited;
     /// Makes a non-voter a voter.
     PromoteNode "promoteNode" Admin, Audited;
     /// Makes a voter a non-voter.
@@ -432,7 +416,7 @@ operations! {
     /// Ends the link to a site, and removes its instances.
     UnlinkSite "unlinkSite" Admin, Audited;
     /// Sets which sites the callers of a service get.
-    SetSitePolicy "setSitePolicy" Write(Service), Audited GetService;
+    SetSitePolicy "setSitePolicy" Write(Service), Audited;
     /// Creates a user.
     CreateUser "createUser" Admin, Audited;
     /// Creates the first admin, if there is none.

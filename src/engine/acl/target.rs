@@ -4,9 +4,7 @@
 use std::fmt;
 
 use compact_str::CompactString;
-use roster_model::{
-    AccessOperation, ConfigKey, HostKey, Proposal, ResourceKind, ServiceKey, WatchedName,
-};
+use roster_model::{ConfigKey, HostKey, ResourceKind, ServiceKey, WatchedName};
 use roster_wire::{ConfigRequest, Request};
 
 /// A value that only those with a permission may read or execute.
@@ -60,6 +58,14 @@ pub enum AccessTarget {
 }
 
 impl AccessTarget {
+    /// The services or configs, if the target is about those.
+    pub fn path(&self) -> Option<&ResourcePath> {
+        match self {
+            Self::Services(path) | Self::Configs(path) => Some(path),
+            Self::Account(_) | Self::Server => None,
+        }
+    }
+
     /// All services and all configs.
     pub fn everything() -> [Self; 2] {
         [
@@ -163,37 +169,6 @@ impl Protected for WatchedName {
         match self {
             Self::Service(service) => service.target(),
             Self::Config(config) => config.target(),
-        }
-    }
-}
-
-impl Protected for Proposal {
-    fn target(&self) -> AccessTarget {
-        match self {
-            Self::Instance(operation) => operation.service().target(),
-            Self::Metadata(operation) => operation.service().target(),
-            Self::Maintenance(operation) => operation.host().target(),
-            Self::Config(operation) => operation.key().target(),
-            Self::Requested(_, change) | Self::Audited(_, change) | Self::Limited(_, change) => {
-                change.target()
-            }
-            Self::Access(AccessOperation::SetPassword(user)) => {
-                AccessTarget::Account(user.name.clone())
-            }
-            Self::Access(
-                AccessOperation::RotatePassword { name: user, .. }
-                | AccessOperation::LogOut(user, _)
-                | AccessOperation::LogOutExternal { name: user, .. },
-            ) => AccessTarget::Account(user.clone()),
-            Self::Access(_)
-            | Self::Namespace(_)
-            | Self::Switch(_)
-            | Self::Forget(_)
-            | Self::RaiseVersion(_)
-            | Self::ConfirmBackup(_)
-            | Self::RecordMemberChange(_)
-            | Self::Eviction(_)
-            | Self::Origin(_) => AccessTarget::Server,
         }
     }
 }

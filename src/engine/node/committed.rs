@@ -3,37 +3,42 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use roster_model::{
-    Cause, ClusterVersion, CommittedChange, CommittedKey, CommittedValue, ConfigOperation,
+    Cause, ClusterVersion, Command, CommittedChange, CommittedKey, CommittedValue, ConfigOperation,
     MetadataOperation, Now, Origin, PersistentOperation, Proposal, RegistryError, SteadyTime,
     Switches,
 };
 
 use crate::{
     configs::{ConfigChange, Configs},
+    description::Description,
     node::{Node, NodeError, Output, Reply},
     registry::Registry,
     state_machine::check_parts,
 };
 
-/// Checks a proposal against the cluster version, and against a node's data and limits. Returns
-/// false if it would change nothing.
-pub(super) fn check_proposal(
-    proposal: &Proposal,
+/// Checks a command against the cluster version, and against a node's data and limits. Adds the
+/// node's limits in bytes to it. Returns false if it would change nothing.
+pub(super) fn check_command(
+    command: &mut Command,
     version: ClusterVersion,
     configs: &Configs,
     registry: &Registry,
 ) -> Result<bool, RegistryError> {
     // A member with an older release could not decode a newer data format.
-    if proposal.since() > version {
-        return Err(RegistryError::NeedsUpgrade(proposal.since(), version));
+    let change = &command.change;
+    let description = Description::of(change);
+    if description.since > version {
+        return Err(RegistryError::NeedsUpgrade(description.since, version));
     }
 
-    match proposal {
+    match change {
         Proposal::Config(ConfigOperation::Publish { config, .. }) => configs.check([&**config])?,
         Proposal::Config(ConfigOperation::Remove { by, .. }) => by.check()?,
-        _ => check_parts(proposal)?,
+        _ => check_parts(change)?,
     }
-    registry.validate(proposal)
+    let namespace = description.namespace.as_deref();
+    command.limits = Some(configs.quotas().storage_limits(namespace));
+    registry.validate(change)
 }
 
 impl Node {
@@ -124,58 +129,34 @@ impl Node {
         true
     }
 
-    /// Checks a proposal against this node's data, limits and cluster version before it goes to
-    /// Raft. Replies with the proposal as it enters the log, with this node's limits in bytes, or
-    /// with `None` if it would change nothing.
+    /// Checks a command against this node's data, limits and cluster version before it goes to
+    /// Raft. Replies with the command as it enters the log, or with `None` if it would change
+    /// nothing.
     pub(super) fn validate(
         &mut self,
         now: Now,
-        proposal: Box<Proposal>,
+        mut command: Box<Command>,
     ) -> Result<Reply, NodeError> {
-        let Some(proposal) = self.check_and_complete(now, proposal)? else {
-            return Ok(Reply::Validated(None));
-        };
-        let limited = self.reader.configs.read().quotas().limit(proposal);
-        Ok(Reply::Validated(Some(Box::new(limited))))
-    }
-
-    /// Checks a proposal, and completes it with generated instance ids and the times of overrides.
-    /// `None` if it would change nothing.
-    fn check_and_complete(
-        &mut self,
-        now: Now,
-        mut proposal: Box<Proposal>,
-    ) -> Result<Option<Box<Proposal>>, NodeError> {
-        // Check the change itself, and then add its audit record and its requester again.
-        if let Proposal::Audited(request, change) = *proposal {
-            let change = self.check_and_complete(now, change)?;
-            return Ok(change.map(|change| Box::new(Proposal::Audited(request, change))));
-        }
-        if let Proposal::Requested(by, change) = *proposal {
-            let change = self.check_and_complete(now, change)?;
-            return Ok(change.map(|change| Box::new(Proposal::Requested(by, change))));
-        }
-
         let configs = self.reader.configs();
-        if !check_proposal(&proposal, self.cluster_version, &configs, &self.registry)? {
-            return Ok(None);
+        if !check_command(&mut command, self.cluster_version, &configs, &self.registry)? {
+            return Ok(Reply::Validated(None));
         }
 
-        // Ids and times are chosen before the proposal enters the log, so all nodes get the same.
-        if let Proposal::Instance(PersistentOperation::Register { service, instance }) =
-            &mut *proposal
-        {
-            self.generate_ids(now, service, std::slice::from_mut(instance));
+        // Ids and times are chosen before the command enters the log, so all nodes get the same.
+        match &mut command.change {
+            Proposal::Instance(PersistentOperation::Register { service, instance }) => {
+                self.generate_ids(now, service, std::slice::from_mut(instance));
+            }
+            Proposal::Metadata(MetadataOperation::Override {
+                service,
+                amendments,
+            }) => {
+                self.registry
+                    .stamp_amendments(self.steady_time(now.tick), service, amendments);
+            }
+            _ => {}
         }
-        if let Proposal::Metadata(MetadataOperation::Override {
-            service,
-            amendments,
-        }) = &mut *proposal
-        {
-            self.registry
-                .stamp_amendments(self.steady_time(now.tick), service, amendments);
-        }
-        Ok(Some(proposal))
+        Ok(Reply::Validated(Some(command)))
     }
 
     /// The operators' overrides that a deregistration has ended on this node, but whose removal

@@ -3,13 +3,13 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use roster_model::{
-    ClientId, ClusterVersion, HybridTime, Instance, MetadataOperation, Outcome, Proposal,
+    ClientId, ClusterVersion, Command, HybridTime, Instance, MetadataOperation, Outcome, Proposal,
     Publication, RegistryError, ServiceKey, SteadyTime,
 };
 
 use crate::{
     configs::Configs,
-    node::{Node, Write, WriteOperation, committed::check_proposal},
+    node::{Node, Write, WriteOperation, committed::check_command},
     registry::{Registry, ServiceView, Views},
     state_machine::State,
 };
@@ -54,28 +54,29 @@ impl DryRun {
     }
 
     /// Validates and applies a proposal. Returns false if the validation has dropped it.
-    pub fn propose(&mut self, mut proposal: Proposal) -> Result<bool, RegistryError> {
-        if !check_proposal(&proposal, self.version, &self.configs, &self.registry)? {
+    pub fn propose(&mut self, change: Proposal) -> Result<bool, RegistryError> {
+        let mut command = Command::from(change);
+        if !check_command(&mut command, self.version, &self.configs, &self.registry)? {
             return Ok(false);
         }
         if let Proposal::Metadata(MetadataOperation::Override {
             service,
             amendments,
-        }) = &mut proposal
+        }) = &mut command.change
         {
             self.registry
                 .stamp_amendments(SteadyTime::default(), service, amendments);
         }
 
-        if let Some(removal) = self.state.removal_of_old_service(&proposal) {
-            self.commit(removal)?;
+        if let Some(removal) = self.state.removal_of_old_service(&command.change) {
+            self.commit(removal.into())?;
         }
-        self.commit(self.configs.quotas().limit(Box::new(proposal)))?;
+        self.commit(command)?;
         Ok(true)
     }
 
-    fn commit(&mut self, proposal: Proposal) -> Result<(), RegistryError> {
-        let applied = self.state.apply_without_id(proposal);
+    fn commit(&mut self, command: Command) -> Result<(), RegistryError> {
+        let applied = self.state.apply_without_id(command);
         if let Outcome::Refused(refusal) = applied.outcome {
             return Err(refusal);
         }

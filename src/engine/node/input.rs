@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, net::IpAddr, ops::Range, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
-    Attributes, ClientId, CloseReason, CommittedChange, ConfigKey, HealthReport, HybridTime,
-    Incarnation, Instance, Millis, NamePattern, NamespaceQuotas, ProbeResult, Proposal,
+    Attributes, ClientId, CloseReason, Command, CommittedChange, ConfigKey, HealthReport,
+    HybridTime, Incarnation, Instance, Millis, NamePattern, NamespaceQuotas, ProbeResult,
     PublicationId, PublicationState, Recipient, ServiceKey, SteadyTime, Suffrage, Switch, Tick,
     WatchedName,
 };
@@ -124,7 +124,7 @@ pub enum Input {
     /// An operator sets a switch on this node alone.
     Switch(Switch),
     /// Validates a proposal, and generates the id of its instance if needed.
-    Validate(Box<Proposal>),
+    Validate(Box<Command>),
     /// Changes that Raft committed, in their order.
     Committed(Vec<CommittedChange>),
     /// Finds expired metadata, in a batch of services after this one.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use roster_model::{
-    ClientId, CommittedKey, ConfigKey, HealthReport, InstanceHealth, Millis, NodeId, Proposal,
+    ClientId, Command, CommittedKey, ConfigKey, HealthReport, InstanceHealth, Millis, NodeId,
     PublicationState, ServiceKey, Tick,
 };
 use roster_wire::peer::Message;
@@ -43,7 +43,7 @@ pub enum Reply {
     /// Changes to write to the journal.
     JournalBatch(JournalBatch),
     /// The proposal to make. None if it would change nothing.
-    Validated(Option<Box<Proposal>>),
+    Validated(Option<Box<Command>>),
     /// Persistent settings of services and instances that no longer exist, and the cursor for the
     /// next batch. That is None at the end.
     Expired(Vec<CommittedKey>, Option<ServiceNo>),

@@ -206,10 +206,7 @@ impl Edit<'_> {
             return;
         };
 
-        // The start of existing logs was applied without the limit, and a replay must give the same
-        // state.
-        let is_full = keys.has_too_many_changed_users() && self.state.version().was_raised();
-        if !is_full && keys.changed_users.insert(user.into()) {
+        if !keys.has_too_many_changed_users() && keys.changed_users.insert(user.into()) {
             self.put(CommittedValue::TokenKeys(keys));
         }
     }
@@ -357,7 +354,7 @@ impl Edit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use roster_model::{ClusterVersion, Proposal};
+    use roster_model::Proposal;
 
     use super::*;
     use crate::test_support::StandaloneMachine;
@@ -560,33 +557,27 @@ mod tests {
 
     #[test]
     fn the_names_of_deleted_users_are_limited_and_no_revoked_token_returns() {
-        for (version, beyond_limit) in [(ClusterVersion::FIRST, 2), (ClusterVersion::OLDEST, 1)] {
-            let group = &mut StandaloneMachine::default();
-            group.propose(Proposal::RaiseVersion(version));
-            let names = (0..limits::CHANGED_USERS).map(|number| number.to_string().into());
-            let keys = TokenKeys {
-                changed_users: names.collect(),
-                ..TokenKeys::default()
-            };
-            assert!(keys.accepts_nacos_tokens_of("bob") && !keys.accepts_nacos_tokens_of("7"));
-            group.state.insert(&CommittedValue::TokenKeys(keys));
+        let group = &mut StandaloneMachine::default();
+        let names = (0..limits::CHANGED_USERS).map(|number| number.to_string().into());
+        let keys = TokenKeys {
+            changed_users: names.collect(),
+            ..TokenKeys::default()
+        };
+        assert!(keys.accepts_nacos_tokens_of("bob") && !keys.accepts_nacos_tokens_of("7"));
+        group.state.insert(&CommittedValue::TokenKeys(keys));
 
-            for name in ["ann", "bob"] {
-                assert_eq!(
-                    refused(group, AccessOperation::DeleteUser(name.into())),
-                    None
-                );
-            }
-
-            let Some(CommittedValue::TokenKeys(keys)) = group.state.get(&CommittedKey::TokenKeys)
-            else {
-                panic!("the keys are stored")
-            };
+        for name in ["ann", "bob"] {
             assert_eq!(
-                keys.changed_users.len(),
-                limits::CHANGED_USERS + beyond_limit
+                refused(group, AccessOperation::DeleteUser(name.into())),
+                None
             );
-            assert!(!keys.accepts_nacos_tokens_of("bob"));
         }
+
+        let Some(CommittedValue::TokenKeys(keys)) = group.state.get(&CommittedKey::TokenKeys)
+        else {
+            panic!("the keys are stored")
+        };
+        assert_eq!(keys.changed_users.len(), limits::CHANGED_USERS + 1);
+        assert!(!keys.accepts_nacos_tokens_of("bob"));
     }
 }

@@ -3,10 +3,10 @@
 use bytes::Bytes;
 use compact_str::CompactString;
 use roster_model::{
-    Address, Amended, Amendment, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue,
-    DEFAULT_NAMESPACE, ExpiredValue, MaintenanceOperation, MetadataOperation, NamespaceOperation,
-    Outcome, PersistentOperation, Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata,
-    StorageError, StorageLimits, limits,
+    Address, Amended, Amendment, ClusterMetadata, Command, CommittedChange, CommittedKey,
+    CommittedValue, DEFAULT_NAMESPACE, ExpiredValue, MaintenanceOperation, MetadataOperation,
+    NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId, RegistryError,
+    ServiceKey, ServiceMetadata, StorageError, StorageLimits, limits,
 };
 use roster_wire::raft::encode_value;
 
@@ -34,13 +34,14 @@ impl State {
     /// Applies a proposal at most once, and returns its outcome with the changes for the registry
     /// and the disk. A repeated `id` changes nothing and gets the first outcome, or `Outcome::Late`
     /// if that may have been forgotten. Of a refused proposal only the outcome is stored.
-    pub fn apply(&mut self, id: &ProposalId, proposal: Proposal) -> ApplyResult {
+    pub fn apply(&mut self, id: &ProposalId, command: impl Into<Command>) -> ApplyResult {
+        let command = command.into();
         let earlier_outcome = self.earlier_outcome(id);
         let mut edit = Edit {
             state: self,
             changes: Vec::new(),
             pairs: Vec::new(),
-            limits: None,
+            limits: command.limits,
             undo: Vec::new(),
             refusal: None,
         };
@@ -48,7 +49,7 @@ impl State {
         let outcome = match earlier_outcome {
             Some(outcome) => outcome,
             None => {
-                let outcome = edit.apply_or_revert(proposal);
+                let outcome = edit.apply_or_revert(command);
                 edit.remember_outcome(id, outcome.clone());
                 outcome
             }
@@ -62,7 +63,7 @@ impl State {
     }
 
     /// Applies a proposal to a copy of the state that no log belongs to.
-    pub(crate) fn apply_without_id(&mut self, proposal: Proposal) -> ApplyResult {
+    pub(crate) fn apply_without_id(&mut self, command: Command) -> ApplyResult {
         // Nodes draw their origins at random, so none has this one. Each proposal advances the
         // turn.
         let number = self.turn + 1;
@@ -72,15 +73,14 @@ impl State {
                 number,
                 oldest: number,
             },
-            proposal,
+            command,
         )
     }
 
     /// If `proposal` creates a service, the proposal that must first remove the settings of an
     /// earlier service of that name. They would expire soon, but the new one must not inherit them.
     pub fn removal_of_old_service(&self, proposal: &Proposal) -> Option<Proposal> {
-        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal.change()
-        else {
+        let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal else {
             return None;
         };
         let key = CommittedKey::Service(service.clone());
@@ -104,8 +104,11 @@ pub(super) struct Edit<'a> {
 
 impl Edit<'_> {
     /// Applies a proposal as a whole, or not at all if one of its values exceeds a limit.
-    fn apply_or_revert(&mut self, proposal: Proposal) -> Outcome {
-        let outcome = self.apply_proposal(proposal);
+    fn apply_or_revert(&mut self, command: Command) -> Outcome {
+        let outcome = match command.audit {
+            Some(request) => self.apply_audited(*request, command.change),
+            None => self.apply_proposal(command.change),
+        };
         let Some(refusal) = self.refusal.take() else {
             return outcome;
         };
@@ -128,23 +131,9 @@ impl Edit<'_> {
             Proposal::Access(operation) => return self.apply_access(operation),
             Proposal::Config(operation) => return self.apply_config(operation),
             Proposal::Origin(operation) => return self.apply_origin(operation),
-            Proposal::Requested(by, change) => {
-                let outcome = self.apply_proposal(*change);
-                // Each resulting change names its requester, for the history of the service.
-                for change in std::mem::take(&mut self.changes) {
-                    let requested = CommittedChange::Requested(by.clone(), Box::new(change));
-                    self.changes.push(requested);
-                }
-                return outcome;
-            }
-            Proposal::Audited(request, change) => return self.apply_audited(*request, *change),
             Proposal::RecordMemberChange(request) => {
                 let is_administrative = true;
                 self.add_audit_record(*request, is_administrative);
-            }
-            Proposal::Limited(limits, change) => {
-                self.limits = Some(limits);
-                return self.apply_proposal(*change);
             }
             Proposal::Maintenance(MaintenanceOperation::Begin(maintenance)) => {
                 self.put(CommittedValue::Maintenance(maintenance));

@@ -15,7 +15,8 @@ use roster_model::{
 };
 
 use crate::{
-    acl::{AccessTarget, Protected},
+    acl::AccessTarget,
+    description::Description,
     state_machine::{State, apply::Edit},
 };
 
@@ -234,28 +235,29 @@ impl Edit<'_> {
         mut request: AuditedRequest,
         change: Proposal,
     ) -> Outcome {
-        let is_administrative = matches!(
-            change.target(),
-            AccessTarget::Account(_) | AccessTarget::Server
-        );
-        let config = match change.change() {
-            Proposal::Config(operation) => Some(operation.key().clone()),
-            _ => None,
-        };
-
+        let Description { target, keys, .. } = Description::of(&change);
         let outcome = self.apply_proposal(change);
         if matches!(outcome, Outcome::Refused(_)) || self.changes.is_empty() {
             return outcome;
         }
 
-        if let Some(key) = &config {
+        if let [CommittedKey::Config(key, _)] = keys.as_slice() {
             self.describe_config_change(&mut request, key);
         }
+        // The history of a service names the requester of each change.
+        if let (AccessTarget::Services(_), Some(by)) = (&target, request.requester()) {
+            for change in std::mem::take(&mut self.changes) {
+                let requested = CommittedChange::Requested(by.clone(), Box::new(change));
+                self.changes.push(requested);
+            }
+        }
+
+        let is_administrative = target.path().is_none();
         self.add_audit_record(request, is_administrative);
         outcome
     }
 
-    /// Fills in what [`Proposal::audited`] leaves out for a config, and the revision by which the
+    /// Fills in what [`roster_model::Command::audited`] leaves out for a config, and the revision by which the
     /// history of the config has the change.
     fn describe_config_change(&self, request: &mut AuditedRequest, key: &ConfigKey) {
         let ConfigKey {

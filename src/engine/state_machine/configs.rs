@@ -132,7 +132,7 @@ impl Edit<'_> {
         let gray_names = self.gray_names(&config.key);
         let names = gray_names.iter().map(|name| name.as_str()).chain([""]);
         let stored = names.filter_map(|name| self.stored_config(&config.key, name));
-        config.check_data_key(stored, self.state.version())?;
+        config.check_data_key(stored)?;
 
         if let Some(previous) = previous {
             // Some applications publish the same content at each start.

@@ -21,9 +21,6 @@ pub(super) const WINDOW: u64 = 32_768;
 /// forgotten. While a proposal is repeated, each member of the largest cluster would have to start
 /// three times to push its origin out.
 pub(super) const ORIGINS: usize = 4 * limits::CLUSTER_SIZE;
-/// The same before the first raise of the cluster version. The start of existing logs was applied
-/// with this limit, and a replay must forget the same origins to give the same state.
-pub(super) const INITIAL_ORIGINS: usize = 32;
 /// How many outcomes each proposal may remove, so that no proposal takes long.
 const FORGOTTEN_AT_ONCE: usize = 4;
 
@@ -66,15 +63,6 @@ impl State {
         })
     }
 
-    /// How many origins the cluster version lets this state remember.
-    fn max_origins(&self) -> usize {
-        if self.version().was_raised() {
-            ORIGINS
-        } else {
-            INITIAL_ORIGINS
-        }
-    }
-
     /// Each remembered proposer as `(turn of its newest proposal, origin)`, so the minimum is the
     /// one that has been idle longest.
     fn origins(&self) -> impl Iterator<Item = (u64, u128)> {
@@ -90,7 +78,7 @@ impl State {
 
 impl Edit<'_> {
     /// Stores the outcome of a proposal for deduplication, and advances the turn. Also forgets a
-    /// few outcomes that its proposer no longer waits for and, beyond [`State::max_origins`], all
+    /// few outcomes that its proposer no longer waits for and, beyond [`ORIGINS`], all
     /// outcomes of the idlest one.
     pub(super) fn remember_outcome(&mut self, id: &ProposalId, outcome: Outcome) {
         let is_new_origin = self.state.applied_proposals(id.origin).next().is_none();
@@ -108,7 +96,7 @@ impl Edit<'_> {
         self.forget_settled(id.origin);
 
         // An origin here is one run of a proposing node, so those of earlier runs must make room.
-        if is_new_origin && self.state.origins().count() > self.state.max_origins() {
+        if is_new_origin && self.state.origins().count() > ORIGINS {
             self.forget_idlest_origin();
         }
     }

@@ -1,7 +1,9 @@
 //! A state machine without Raft, for tests: each proposal is committed at once.
 
 use roster_engine::state_machine::State;
-use roster_model::{CommittedChange, CommittedKey, ExpiredValue, Outcome, Proposal, ProposalId};
+use roster_model::{
+    Command, CommittedChange, CommittedKey, ExpiredValue, Outcome, Proposal, ProposalId,
+};
 
 /// The state, and how many proposals there were.
 #[derive(Debug, Default)]
@@ -13,14 +15,14 @@ pub struct StandaloneMachine {
 
 impl StandaloneMachine {
     /// Applies a proposal at once. Returns its outcome and the changes for the registry.
-    pub fn propose(&mut self, proposal: Proposal) -> (Outcome, Vec<CommittedChange>) {
+    pub fn propose(&mut self, command: impl Into<Command>) -> (Outcome, Vec<CommittedChange>) {
         self.proposed += 1;
         let id = ProposalId {
             origin: 1,
             number: self.proposed,
             oldest: self.proposed,
         };
-        let applied = self.state.apply(&id, proposal);
+        let applied = self.state.apply(&id, command);
         (applied.outcome, applied.changes)
     }
 

@@ -4,8 +4,7 @@
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
-use futures_util::{StreamExt, future::BoxFuture, stream};
-use roster_auth::{AuthError, Principal};
+use roster_auth::{AuthError, Principal, Writer};
 use roster_cluster::raft::GroupError;
 use roster_engine::{
     acl::{AccessTarget, OperationId, ResourcePath},
@@ -20,9 +19,6 @@ use roster_runtime::connection::{BudgetError, RequestMemory};
 use thiserror::Error;
 
 use crate::{Ops, plan::Change};
-
-/// Proposals in progress at a time. They share one write to the disk.
-pub(crate) const AT_ONCE: usize = 16;
 
 /// In place of the name of a gray release, this selects the config itself.
 const NO_GRAY: &str = "";
@@ -50,7 +46,7 @@ pub struct ImportReport {
     pub failed: Vec<ConfigKey>,
 }
 
-/// Why a batch failed. Nothing was changed, unless it was interrupted.
+/// Why a batch failed. Nothing was changed, unless the error says so.
 #[derive(Debug, Error)]
 pub enum BatchError {
     /// The caller is not authenticated, or lacks a permission.
@@ -68,10 +64,9 @@ pub enum BatchError {
     /// The request is invalid for this reason.
     #[error("{0}; nothing was changed")]
     Invalid(String),
-    /// The number of changed configs, the number of all configs, and the error that stopped the
-    /// batch.
-    #[error("{0} of {1} configs were changed, perhaps a few more, and then: {2}")]
-    Interrupted(usize, usize, GroupError),
+    /// The number of changed configs, the number of all configs, and the first rejection.
+    #[error("{0} of {1} configs were changed, and another one was rejected: {2}")]
+    Rejected(usize, usize, NodeError),
 }
 
 impl From<NodeError> for BatchError {
@@ -83,10 +78,8 @@ impl From<NodeError> for BatchError {
 /// The sender of a batch.
 #[derive(Clone)]
 pub struct BatchSender {
-    /// The caller, whose permissions are checked for each config.
-    pub principal: Principal,
-    /// Its program, for the audit trail.
-    pub agent: CompactString,
+    /// Makes the changes, and checks the caller's permission for each of them.
+    pub writer: Writer,
     /// The author that the history of each changed config records.
     pub by: ChangedBy,
     /// The memory of its request, which pays for the configs of the batch.
@@ -97,7 +90,7 @@ impl BatchSender {
     /// Fails unless the sender may publish some configs in `namespace`. This comes before the work
     /// of unpacking them, and does not replace the check for each.
     pub fn require_write_access(&self, namespace: &str) -> Result<(), AuthError> {
-        let principal = &self.principal;
+        let principal = self.writer.principal();
         if !principal.may_some(Action::Write, ResourceKind::Configs, Some(namespace)) {
             let all_configs = AccessTarget::Configs(ResourcePath {
                 namespace: namespace.into(),
@@ -107,6 +100,28 @@ impl BatchSender {
             principal.authorize(OperationId::PublishConfig, all_configs)?;
         }
         Ok(())
+    }
+
+    /// Makes changes of configs. Returns how many were made, and the configs whose precondition
+    /// failed. Fails if a change is rejected for another reason.
+    async fn apply_all(
+        &self,
+        changes: Vec<Proposal>,
+    ) -> Result<(usize, Vec<ConfigKey>), BatchError> {
+        let results = self.writer.apply_all(changes).await?;
+        let total = results.len();
+        let applied = results.iter().flatten().count();
+
+        let mut conflicts = Vec::new();
+        for rejection in results.into_iter().filter_map(Result::err) {
+            match rejection {
+                NodeError::Registry(RegistryError::Config(ConfigError::Changed(key))) => {
+                    conflicts.push(key);
+                }
+                rejection => return Err(BatchError::Rejected(applied, total, rejection)),
+            }
+        }
+        Ok((applied, conflicts))
     }
 }
 
@@ -119,7 +134,7 @@ pub(crate) fn bytes_in_batch(config: &Config) -> usize {
 impl Ops {
     /// Publishes configs in a namespace, after checking permissions and limits for all of them.
     /// `policy` decides about configs that exist already. The namespace must exist. The import is
-    /// not atomic: after [`BatchError::Interrupted`], the configs so far stay.
+    /// not atomic: after a partial failure, the configs so far stay.
     pub async fn import_configs(
         &self,
         sender: &BatchSender,
@@ -143,7 +158,7 @@ impl Ops {
         configs: Vec<Config>,
         policy: ConflictPolicy,
     ) -> Result<(Change, ImportReport), BatchError> {
-        Self::authorize_distinct(&sender.principal, &configs)?;
+        Self::authorize_distinct(sender.writer.principal(), &configs)?;
 
         self.group.catch_up().await?;
         if let Some(namespace) = namespace {
@@ -199,7 +214,7 @@ impl Ops {
         mut report: ImportReport,
         policy: ConflictPolicy,
     ) -> Result<ImportReport, BatchError> {
-        let (imported, created_meanwhile) = self.propose_all(sender, proposals).await?;
+        let (imported, created_meanwhile) = sender.apply_all(proposals).await?;
         report.imported = imported;
         report.conflicts(policy).extend(created_meanwhile);
         Ok(report)
@@ -225,13 +240,12 @@ impl Ops {
     fn check_writes(&self, stored: &Configs, writes: &[Config]) -> Result<(), BatchError> {
         let invalid = |error: ConfigError| BatchError::Invalid(error.to_string());
         let state = self.group.state()?;
-        let version = state.version();
         for config in writes {
             let releases = stored
                 .get(&config.key, NO_GRAY)
                 .into_iter()
                 .chain(stored.gray_releases(&config.key));
-            config.check_data_key(releases, version).map_err(invalid)?;
+            config.check_data_key(releases).map_err(invalid)?;
         }
 
         stored.check(writes).map_err(invalid)?;
@@ -273,7 +287,7 @@ impl Ops {
         wanted: Vec<(u64, CompactString, CompactString)>,
     ) -> Result<Vec<Config>, BatchError> {
         let stored = self.all_configs()?;
-        let principal = &sender.principal;
+        let principal = sender.writer.principal();
         let mut copies = Vec::new();
         for (serial, group, id) in wanted {
             // A forbidden config looks like a missing one, so the sender cannot learn that it
@@ -335,7 +349,8 @@ impl Ops {
                 continue;
             }
             sender
-                .principal
+                .writer
+                .principal()
                 .authorize(OperationId::RemoveConfig, &config.key)?;
             operations.push(ConfigOperation::remove(
                 config.key.clone(),
@@ -345,42 +360,8 @@ impl Ops {
         }
 
         let proposals = operations.into_iter().map(Proposal::Config).collect();
-        self.propose_all(sender, proposals).await?;
+        sender.apply_all(proposals).await?;
         Ok(())
-    }
-
-    /// Proposes changes of configs to Raft, several at a time. Returns how many were applied, and
-    /// the configs whose precondition failed. Any other error interrupts the batch.
-    fn propose_all<'a>(
-        &'a self,
-        sender: &'a BatchSender,
-        proposals: Vec<Proposal>,
-    ) -> BoxFuture<'a, Result<(usize, Vec<ConfigKey>), BatchError>> {
-        Box::pin(async move {
-            let total = proposals.len();
-            let mut results = stream::iter(proposals)
-                .map(|proposal| {
-                    sender
-                        .principal
-                        .propose(&self.group, proposal, &sender.agent)
-                })
-                .buffered(AT_ONCE);
-
-            let mut applied = 0;
-            let mut conflicts = Vec::new();
-            while let Some(result) = results.next().await {
-                match result {
-                    Ok(_) => applied += 1,
-                    Err(GroupError::Rejected(NodeError::Registry(RegistryError::Config(
-                        ConfigError::Changed(key),
-                    )))) => {
-                        conflicts.push(key);
-                    }
-                    Err(error) => return Err(BatchError::Interrupted(applied, total, error)),
-                }
-            }
-            Ok((applied, conflicts))
-        })
     }
 }
 

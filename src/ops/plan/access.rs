@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 use roster_model::{
-    AccessOperation, CommittedChange, CommittedKey, Fingerprint, Language, Millis, Permission,
-    RoleMember, User, moment, phrase,
+    CommittedChange, CommittedKey, Fingerprint, Language, Millis, Permission, RoleMember, User,
+    moment, phrase,
 };
 use roster_schema::{AccessImpact, FieldChange, ValueKind};
 use roster_wire::proto::operator::UserClient;
@@ -34,35 +34,6 @@ pub(super) struct Passwords {
 }
 
 impl AccessSubject {
-    /// The value that an operation changes. `None` for the operations that have no plans.
-    pub(super) fn of(operation: &AccessOperation) -> Option<Self> {
-        Some(match operation {
-            AccessOperation::CreateUser(user) | AccessOperation::SetPassword(user) => {
-                Self::User(user.name.clone())
-            }
-            AccessOperation::RotatePassword { name, .. }
-            | AccessOperation::ExtendRotation { name, .. }
-            | AccessOperation::FinishRotation(name)
-            | AccessOperation::DeleteUser(name) => Self::User(name.clone()),
-            AccessOperation::AddRole(member) => Self::RoleMember(member.clone()),
-            AccessOperation::RemoveRole(role, user) => Self::RoleMember(RoleMember {
-                role: role.clone(),
-                user: user.clone()?,
-            }),
-            AccessOperation::AddPermission(permission)
-            | AccessOperation::AddExternalPermission(permission)
-            | AccessOperation::RemovePermission(permission) => Self::Permission(permission.clone()),
-            AccessOperation::SetRevocation(revocation) => {
-                Self::Revocation(revocation.identity.clone())
-            }
-            AccessOperation::NewKey { .. } => Self::TokenKeys,
-            AccessOperation::CreateFirstAdmin(_)
-            | AccessOperation::LogOut(..)
-            | AccessOperation::LogOutExternal { .. }
-            | AccessOperation::FirstKey(_) => return None,
-        })
-    }
-
     pub(super) fn key(&self) -> CommittedKey {
         match self {
             Self::User(name) => CommittedKey::User(name.clone()),

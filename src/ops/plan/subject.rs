@@ -6,11 +6,11 @@ use std::{
 };
 
 use compact_str::CompactString;
-use roster_engine::{configs::Configs, node::DryRun, registry::address};
+use roster_engine::{configs::Configs, description::Description, node::DryRun, registry::address};
 use roster_model::{
     Address, Audience, ClientId, CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation,
-    Fingerprint, HealthChecker, HostKey, HostPort, Metadata, MetadataOperation, Millis,
-    NamespaceOperation, PersistentOperation, Proposal, Selector, ServiceKey,
+    Fingerprint, HealthChecker, HostKey, HostPort, Metadata, Millis, Proposal, Selector,
+    ServiceKey,
 };
 use roster_schema::{FieldChange, ValueKind};
 
@@ -50,69 +50,39 @@ pub(super) struct Snapshot {
 impl Subject {
     /// The values that a proposal may change.
     pub(super) fn all_of(proposal: &Proposal, configs: &Configs) -> Vec<Self> {
-        use MetadataOperation::{
-            Create, Drain, HealthCheck, Override, Protect, Remove, Update, UpdateCluster,
-        };
-        use PersistentOperation::{Deregister, Health, Register};
+        let keys = Description::of(proposal).keys;
+        let mut subjects = Vec::from_iter(keys.into_iter().filter_map(Self::of_key));
+        if let Proposal::Config(ConfigOperation::Remove { key, gray, .. }) = proposal
+            && gray.is_empty()
+        {
+            subjects.extend(configs.gray_releases(key).map(Self::of_config));
+        }
+        subjects
+    }
 
-        let subject = match proposal {
-            Proposal::Config(ConfigOperation::Publish { config, .. }) => Self::of_config(config),
-            Proposal::Config(ConfigOperation::Remove { key, gray, .. }) => {
-                let mut subjects = vec![Self::Config(key.clone(), gray.clone())];
-                if gray.is_empty() {
-                    subjects.extend(configs.gray_releases(key).map(Self::of_config));
-                }
-                return subjects;
+    /// `None` for the kinds of values that have no plans.
+    fn of_key(key: CommittedKey) -> Option<Self> {
+        Some(match key {
+            CommittedKey::Config(key, gray) => Self::Config(key, gray),
+            CommittedKey::Instance(service, ip, port) => {
+                Self::Registration(service, ClientId::persistent(&ip, port))
             }
-
-            Proposal::Instance(Register { service, instance }) => {
-                let client = ClientId::persistent(&instance.ip, instance.port);
-                Self::Registration(service.clone(), client)
+            CommittedKey::Override(service, address) | CommittedKey::Drained(service, address) => {
+                Self::Instance(service, address)
             }
-            Proposal::Instance(
-                Deregister { service, ip, port }
-                | Health {
-                    service, ip, port, ..
-                },
-            ) => Self::Registration(service.clone(), ClientId::persistent(ip, *port)),
-            Proposal::Metadata(Override {
-                service,
-                amendments,
-            }) => {
-                let addresses = amendments.iter().map(|(address, _)| address.clone());
-                return addresses
-                    .map(|address| Self::Instance(service.clone(), address))
-                    .collect();
+            CommittedKey::Maintenance(host) => Self::Maintenance(host),
+            CommittedKey::Service(service) => Self::Service(service),
+            CommittedKey::Cluster(service, cluster) => Self::Cluster(service, cluster),
+            CommittedKey::Namespace(id) => Self::Namespace(id),
+            CommittedKey::User(name) => Self::Access(AccessSubject::User(name)),
+            CommittedKey::RoleMember(member) => Self::Access(AccessSubject::RoleMember(member)),
+            CommittedKey::Permission(permission) => {
+                Self::Access(AccessSubject::Permission(permission))
             }
-            Proposal::Metadata(Drain {
-                service, address, ..
-            }) => Self::Instance(service.clone(), address.clone()),
-            Proposal::Maintenance(operation) => Self::Maintenance(operation.host().clone()),
-
-            Proposal::Metadata(
-                Create { service, .. }
-                | Update { service, .. }
-                | Protect { service, .. }
-                | Remove { service },
-            ) => Self::Service(service.clone()),
-            Proposal::Metadata(
-                UpdateCluster {
-                    service, cluster, ..
-                }
-                | HealthCheck {
-                    service, cluster, ..
-                },
-            ) => Self::Cluster(service.clone(), cluster.clone()),
-            Proposal::Namespace(
-                NamespaceOperation::Create(namespace) | NamespaceOperation::Update(namespace),
-            ) => Self::Namespace(namespace.id.clone()),
-            Proposal::Namespace(NamespaceOperation::Delete(id)) => Self::Namespace(id.clone()),
-            Proposal::Access(operation) => {
-                return Vec::from_iter(AccessSubject::of(operation).map(Self::Access));
-            }
-            _ => return Vec::new(),
-        };
-        vec![subject]
+            CommittedKey::Revocation(identity) => Self::Access(AccessSubject::Revocation(identity)),
+            CommittedKey::TokenKeys => Self::Access(AccessSubject::TokenKeys),
+            _ => return None,
+        })
     }
 
     pub(super) fn of_config(config: &Config) -> Self {

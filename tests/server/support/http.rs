@@ -53,6 +53,7 @@ impl HttpConnection {
 }
 
 /// A request with any content. hyper refuses some requests that clients of Nacos send.
+#[derive(Clone)]
 pub struct HttpRequest {
     pub method: String,
     pub target: String,

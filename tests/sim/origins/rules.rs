@@ -133,7 +133,9 @@ impl Site {
             service: service(),
             instance: instance.clone(),
         };
-        self.feed(Input::Validate(Box::new(Proposal::Instance(register))));
+        self.feed(Input::Validate(Box::new(
+            Proposal::Instance(register).into(),
+        )));
         self.feed(put(CommittedValue::Instance {
             service: service(),
             instance,

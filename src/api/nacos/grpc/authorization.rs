@@ -129,7 +129,7 @@ fn login_in(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
 /// Converts an authorization error to the response from which the client's SDK recovers. Java logs
 /// in again only after a response of the type of the request. Go and Rust never repeat a
 /// registration that was refused in this way.
-fn auth_refusal(why: &AuthError, agent: &str) -> RequestError {
+pub(super) fn auth_refusal(why: &AuthError, agent: &str) -> RequestError {
     if let AuthError::Node(_) | AuthError::Oidc(OidcError::Unavailable(_)) = why {
         return RequestError::retryable(RequestError::NOT_READY, why.to_string());
     }

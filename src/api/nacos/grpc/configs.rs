@@ -1,7 +1,6 @@
 //! Requests that read, publish, remove and listen to configs.
 
 use roster_auth::Principal;
-use roster_cluster::raft::GroupError;
 use roster_engine::{
     acl::OperationId,
     node::{Input, NodeError},
@@ -13,7 +12,7 @@ use roster_runtime::connection::Connection;
 use roster_wire as wire;
 use roster_wire::{Body, ConfigRequest, ListenContext, RequestError};
 
-use crate::nacos::grpc::request::{AGENT, UnaryService, raft_refusal};
+use crate::nacos::grpc::request::{UnaryService, write};
 
 impl UnaryService {
     /// Performs a request to read, change, listen to or stop listening to configs. The caller has
@@ -72,10 +71,12 @@ impl UnaryService {
         principal: &Principal,
         mut operation: ConfigOperation,
     ) -> Result<Body, RequestError> {
-        let by = match &mut operation {
-            ConfigOperation::Publish { config, .. } => &mut config.changed,
-            ConfigOperation::Remove { by, .. } => &mut **by,
+        let id = match operation {
+            ConfigOperation::Publish { .. } => OperationId::PublishConfig,
+            ConfigOperation::Remove { .. } => OperationId::RemoveConfig,
         };
+
+        let by = operation.changed_by_mut();
         // Nobody verifies the claimed author. All other fields come from this node.
         let claimed_author = by.author.clone();
         *by = ChangedBy {
@@ -83,12 +84,8 @@ impl UnaryService {
             ..principal.author()
         };
 
-        let proposal = Proposal::Config(operation);
-        match principal.propose(&self.group, proposal, AGENT).await {
-            Ok(_) => Ok(wire::done()),
-            Err(GroupError::Rejected(rejection)) => Err(config_refusal(&rejection)),
-            Err(failure) => Err(raft_refusal(failure)),
-        }
+        write(principal, id, Proposal::Config(operation), config_refusal).await?;
+        Ok(wire::done())
     }
 
     /// Registers the client as a listener of these configs, and answers which of them differ from

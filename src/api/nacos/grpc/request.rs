@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use compact_str::CompactString;
-use roster_auth::{Authorized, Authorizer, Principal};
+use roster_auth::{AuthError, Authorized, Authorizer, Principal, Writer};
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{
-    acl::AccessRules,
+    acl::{AccessRules, OperationId},
     node::{Input, ListSnapshot, NodeError, Reply, WriteOperation},
     registry::Selection,
 };
@@ -24,6 +24,7 @@ use roster_wire::{
     Body, BodyParts, Compression, InstanceOperation, JsonSize, PersistentInstanceOperation,
     RequestError, RequestType, ResponseShape, ServiceInfo, proto::Payload,
 };
+use serde_json::json;
 use tokio::time::Instant;
 use tonic::Status;
 
@@ -33,7 +34,7 @@ use crate::nacos::grpc::{authorization, status};
 const APP: &str = "app";
 
 /// The program of a client in the audit trail.
-pub(super) const AGENT: &str = "gRPC";
+const AGENT: &str = "gRPC";
 
 /// A body of up to so many bytes cannot become large. Most are that short, and are not scanned.
 const SHORT_BODY_BYTES: usize = 1024;
@@ -316,21 +317,20 @@ impl UnaryService {
         service: ServiceKey,
         operation: PersistentInstanceOperation,
     ) -> Result<Body, RequestError> {
-        let (change, answer) = match operation {
+        let (operation, change, answer) = match operation {
             PersistentInstanceOperation::Register(instance) => (
+                OperationId::RegisterInstance,
                 PersistentOperation::Register { service, instance },
                 wire::registered(),
             ),
             PersistentInstanceOperation::Deregister { ip, port } => (
+                OperationId::DeregisterInstance,
                 PersistentOperation::Deregister { service, ip, port },
                 wire::deregistered(),
             ),
         };
 
-        principal
-            .propose(&self.group, Proposal::Instance(change), AGENT)
-            .await
-            .map_err(raft_refusal)?;
+        write(principal, operation, Proposal::Instance(change), refusal).await?;
         Ok(answer)
     }
 
@@ -709,6 +709,22 @@ pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
             RegistryError::NoRoom(_) | RegistryError::InstanceQuota(..) | RegistryError::Storage(_),
         ) => RequestError::for_caller(rejection.code(), rejection.to_string()),
         _ => RequestError::thrown(rejection.code(), rejection.to_string()),
+    }
+}
+
+/// Makes the persistent change of a request. `render_rejection` converts the engine's error.
+pub(super) async fn write(
+    principal: &Principal,
+    operation: OperationId,
+    change: Proposal,
+    render_rejection: fn(&NodeError) -> RequestError,
+) -> Result<(), RequestError> {
+    let writer = Writer::new(principal, operation, AGENT, json!({}));
+    match writer.apply(change).await {
+        Ok(_) => Ok(()),
+        Err(AuthError::Group(GroupError::Rejected(rejection))) => Err(render_rejection(&rejection)),
+        Err(AuthError::Group(failure)) => Err(raft_refusal(failure)),
+        Err(denial) => Err(authorization::auth_refusal(&denial, AGENT)),
     }
 }
 

@@ -10,7 +10,7 @@ use roster_engine::{
     serving::{DataState, Fence},
 };
 use roster_engine_test_support::{data_state, fenced};
-use roster_model::{CommittedChange, CommittedValue, Instance, NodeId, Proposal, ServiceKey};
+use roster_model::{Command, CommittedChange, CommittedValue, Instance, NodeId, ServiceKey};
 use roster_runtime::{
     DataDir, Runtime,
     connection::{ConnectionSettings, Connections, Limits, Liveness, TransportGuard},
@@ -29,7 +29,7 @@ struct PartitionedGroup {
 
 #[tonic::async_trait]
 impl Consensus for PartitionedGroup {
-    async fn propose(&self, _: Proposal) -> Result<Reply, GroupError> {
+    async fn propose(&self, _: Command) -> Result<Reply, GroupError> {
         Err(self.failure.clone())
     }
 

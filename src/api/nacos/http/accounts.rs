@@ -290,12 +290,10 @@ fn delete_user(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 /// Answers with code 409 in the body if an admin exists.
 fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let authorizer = call.api.authorizer.clone();
-    let group = call.api.group.clone();
+    let writer = call.context.writer().clone();
     let version = call.version;
     let password = call.given("password").map(str::to_owned);
     let principal = call.principal.clone();
-    let subject = format!("user {}", roster_model::FIRST_ADMIN);
-    let request = call.context.audit_subject(subject);
 
     Ok(NextStep::wait(async move {
         let is_given = password.is_some();
@@ -312,9 +310,11 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
         let proposal = Proposal::Access(AccessOperation::CreateFirstAdmin(admin));
         let admin_exists = RegistryError::Access(AccessError::AdminExists);
-        match group.propose(proposal.audited(request)).await {
+        match writer.apply(proposal).await {
             Ok(_) => Ok(NacosAnswer::of(&created)),
-            Err(GroupError::Rejected(NodeError::Registry(why))) if why == admin_exists => {
+            Err(AuthError::Group(GroupError::Rejected(NodeError::Registry(why))))
+                if why == admin_exists =>
+            {
                 Ok(admin_exists_answer(version))
             }
             Err(error) => Err(error.into()),

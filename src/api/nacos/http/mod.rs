@@ -40,7 +40,6 @@ mod unserved;
 pub(crate) use accounts::refuse_second_admin;
 use answer::NacosAnswer;
 use axum::{
-    body::Bytes,
     http::{Method, StatusCode, Uri},
     response::{IntoResponse, Response},
 };
@@ -128,14 +127,6 @@ impl VersionedHandler for Operation {
         })
     }
 
-    fn read_json(&self, context: &Context, route: &Route, version: ApiVersion) -> Option<Bytes> {
-        match (self.run)(&NacosCall::new(context, route, version)) {
-            Ok(NextStep::Answer(NacosAnswer::Data(body) | NacosAnswer::Bare(body))) => Some(body),
-            Ok(NextStep::Answer(NacosAnswer::List(list))) => Some(list.concat().into()),
-            _ => None,
-        }
-    }
-
     fn error_statuses(&self) -> &'static [u16] {
         self.faults
     }
@@ -174,8 +165,7 @@ async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnsw
                 return make_answer(reply);
             }
             NextStep::Propose(proposal, make_answer) => {
-                let proposal = context.authorize(*proposal)?;
-                let reply = Box::pin(context.propose(proposal)).await?;
+                let reply = Box::pin(context.apply(*proposal)).await?;
                 return make_answer(reply);
             }
             NextStep::Wait(next) => step = next.await?,

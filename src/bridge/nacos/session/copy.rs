@@ -165,7 +165,7 @@ impl MigrationSession<'_> {
             return None;
         }
 
-        let validation = Input::Validate(Box::new(change.clone()));
+        let validation = Input::Validate(Box::new(change.clone().into()));
         match self.task.runtime().handle(validation) {
             Err(NodeError::Registry(why)) => Some(format!("cannot move: {why}")),
             _ => None,

@@ -26,7 +26,7 @@ impl Group {
         let record = Proposal::RecordMemberChange(Box::new(request.bounded()));
 
         let deadline = Instant::now() + self.settings.write_timeout;
-        match self.commit(&record, deadline).await {
+        match self.commit(&record.into(), deadline).await {
             Ok(_) => Ok(()),
             Err(error) => Err(MemberChangeError::Unknown(format!(
                 "the members were changed, but the audit trail may lack that: {error}"

@@ -175,7 +175,10 @@ impl Group {
         operation: EvictionOperation,
     ) -> Result<(), MemberChangeError> {
         let deadline = Instant::now() + self.settings.write_timeout;
-        match self.commit(&Proposal::Eviction(operation), deadline).await {
+        match self
+            .commit(&Proposal::Eviction(operation).into(), deadline)
+            .await
+        {
             Ok(_) => Ok(()),
             Err(error) => Err(MemberChangeError::Unknown(error.to_string())),
         }

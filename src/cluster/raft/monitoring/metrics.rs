@@ -79,7 +79,7 @@ pub(crate) fn proposed(result: &Result<Reply, GroupError>, took: Duration) {
             "rejected"
         }
         Err(GroupError::Unavailable(_)) => "unavailable",
-        Err(GroupError::Unknown(_)) => "unknown",
+        Err(GroupError::Unknown(_) | GroupError::Partial { .. }) => "unknown",
         Err(GroupError::Busy) => "busy",
     };
     counter!(names::RAFT_PROPOSALS, "result" => result).increment(1);

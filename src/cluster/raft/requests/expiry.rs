@@ -68,7 +68,10 @@ impl Group {
             }
 
             let deadline = Instant::now() + self.settings.write_timeout;
-            if let Err(error) = self.commit(&Proposal::Forget(expired), deadline).await {
+            if let Err(error) = self
+                .commit(&Proposal::Forget(expired).into(), deadline)
+                .await
+            {
                 tracing::debug!(
                     %error,
                     "overrides that have ended are not removed yet; trying again"
@@ -100,7 +103,7 @@ impl Group {
             for batch in expired.chunks(BATCH) {
                 let forget = Proposal::Forget(batch.to_vec());
                 let deadline = Instant::now() + self.settings.write_timeout;
-                if let Err(error) = self.commit(&forget, deadline).await {
+                if let Err(error) = self.commit(&forget.into(), deadline).await {
                     tracing::debug!(%error, "unneeded settings are not removed yet; trying again");
                     return;
                 }

@@ -20,7 +20,7 @@ use roster_engine::{
     node::{Input, Reply},
     state_machine::State,
 };
-use roster_model::{AuditedRequest, HealthReport, Outcome, Proposal};
+use roster_model::{AuditedRequest, Command, HealthReport, Outcome, Proposal};
 use roster_wire::{
     proto::{
         raft as proto,
@@ -116,10 +116,10 @@ impl fmt::Display for Attempt {
 
 #[tonic::async_trait]
 impl Consensus for Group {
-    async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
+    async fn propose(&self, command: Command) -> Result<Reply, GroupError> {
         let began = Instant::now();
-        let kind = proposal.kind();
-        let result = self.check_and_propose(proposal).await;
+        let kind = command.change.kind();
+        let result = self.check_and_propose(command).await;
         if let Err(error) = &result {
             // The text of a rejection may quote the proposal.
             tracing::debug!(kind, status = %error.status(), "answering a proposal with an error");
@@ -285,7 +285,7 @@ impl Group {
 
     /// Waits until this node has caught up after its start, has the engine validate the proposal,
     /// and commits it. A proposal that would change nothing gets no log entry.
-    async fn check_and_propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
+    async fn check_and_propose(&self, command: Command) -> Result<Reply, GroupError> {
         let deadline = Instant::now() + self.settings.write_timeout;
 
         // The validation needs current data.
@@ -296,16 +296,16 @@ impl Group {
             return Err(self.not_ready());
         }
 
-        let kind = proposal.kind();
-        let validated = self.runtime.handle(Input::Validate(Box::new(proposal)))?;
-        let Reply::Validated(Some(proposal)) = validated else {
+        let kind = command.change.kind();
+        let validated = self.runtime.handle(Input::Validate(Box::new(command)))?;
+        let Reply::Validated(Some(command)) = validated else {
             tracing::debug!(kind, "skipped a proposal that would change nothing");
             return Ok(Reply::Done);
         };
 
         let _permit = self.proposals.try_acquire().map_err(|_| GroupError::Busy)?;
-        self.forget_old_service(&proposal, deadline).await?;
-        let outcome = self.commit(&proposal, deadline).await?;
+        self.forget_old_service(&command.change, deadline).await?;
+        let outcome = self.commit(&command, deadline).await?;
         Ok(Reply::of(outcome)?)
     }
 
@@ -316,7 +316,7 @@ impl Group {
         deadline: Instant,
     ) -> Result<(), GroupError> {
         // Most proposals are of other kinds, and need no copy of the state.
-        if !matches!(proposal.change(), Proposal::Metadata(_)) {
+        if !matches!(proposal, Proposal::Metadata(_)) {
             return Ok(());
         }
         let Some(applied) = self.applied() else {
@@ -325,7 +325,7 @@ impl Group {
         let Some(forget) = applied.current().state.removal_of_old_service(proposal) else {
             return Ok(());
         };
-        self.commit(&forget, deadline).await.map(drop)
+        self.commit(&forget.into(), deadline).await.map(drop)
     }
 
     /// Sends a proposal to the leader until it is committed, always with the same id so that it is
@@ -334,14 +334,14 @@ impl Group {
     /// `Unknown`.
     pub(crate) async fn commit(
         &self,
-        proposal: &Proposal,
+        command: &Command,
         deadline: Instant,
     ) -> Result<Outcome, GroupError> {
         // As long as `pending` lives, the state machine remembers the outcome for retries.
         let pending = self.ids.next();
         let id = pending.id;
-        let kind = proposal.kind();
-        let command = encode_command(&id, proposal);
+        let kind = command.change.kind();
+        let command = encode_command(&id, command);
         tracing::debug!(%id, kind, bytes = command.len(), "submitted a proposal");
 
         let span = tracing::debug_span!("proposal", %id, kind);

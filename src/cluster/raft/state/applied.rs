@@ -12,7 +12,7 @@ use std::{io, sync::Arc};
 use openraft::EntryPayload;
 use parking_lot::{Mutex, RwLock};
 use roster_engine::state_machine::{Pair, State};
-use roster_model::{ClusterVersion, CommittedChange, Outcome, Proposal, ProposalId};
+use roster_model::{ClusterVersion, Command, CommittedChange, Outcome, ProposalId};
 use roster_wire::raft::decode_command;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
@@ -51,7 +51,7 @@ pub(crate) struct DecodedEntry {
 enum DecodedPayload {
     Blank,
     Members(RaftMembership),
-    Proposal(ProposalId, Box<Proposal>),
+    Command(ProposalId, Box<Command>),
 }
 
 impl DecodedEntry {
@@ -62,12 +62,12 @@ impl DecodedEntry {
             EntryPayload::Blank => DecodedPayload::Blank,
             EntryPayload::Membership(members) => DecodedPayload::Members(members),
             EntryPayload::Normal(command) => {
-                let (id, proposal) = decode_command(&command.0).map_err(|error| {
+                let (id, command) = decode_command(&command.0).map_err(|error| {
                     io::Error::other(format!(
                         "this version of Roster cannot decode entry {log_id} of the log: {error}"
                     ))
                 })?;
-                DecodedPayload::Proposal(id, Box::new(proposal))
+                DecodedPayload::Command(id, Box::new(command))
             }
         };
         Ok(Self { log_id, payload })
@@ -84,9 +84,9 @@ impl AppliedState {
                 self.meta.last_membership = StoredMembership::new(Some(entry.log_id), members);
                 None
             }
-            DecodedPayload::Proposal(id, proposal) => {
-                let kind = proposal.kind();
-                let mut applied = self.state.apply(&id, *proposal);
+            DecodedPayload::Command(id, command) => {
+                let kind = command.change.kind();
+                let mut applied = self.state.apply(&id, *command);
                 let index = entry.log_id.index;
                 let refused = matches!(applied.outcome, Outcome::Refused(_) | Outcome::Late);
                 tracing::debug!(%id, kind, index, refused, "applied a proposal");

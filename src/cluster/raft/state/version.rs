@@ -15,7 +15,7 @@ use std::{
 };
 
 use compact_str::CompactString;
-use roster_model::{BinaryTooOld, ClusterVersion, DataTooOld, Proposal};
+use roster_model::{BinaryTooOld, ClusterVersion, Proposal};
 use roster_runtime::durable;
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
@@ -26,7 +26,7 @@ use crate::raft::{
     error::RaftFailure,
     group::{Group, RunningRaft},
     members::membership::MemberChangeError,
-    store::DAMAGE_ADVICE,
+    store::{DAMAGE_ADVICE, StoreError, stored_key},
 };
 
 const NAME: &str = "version";
@@ -43,20 +43,24 @@ pub enum VersionFileError {
     /// A newer release has written the data.
     #[error("cannot use {0}: {1}")]
     BinaryTooOld(PathBuf, BinaryTooOld),
-    /// A development build has written the data.
-    #[error("cannot use {0}: {1}")]
-    DataTooOld(PathBuf, DataTooOld),
+    /// The store has a format that this binary does not read.
+    #[error(transparent)]
+    Format(StoreError),
 }
 
 /// Checks before a start or a recovery that this binary can use the Raft data in `dir`. Fails if
-/// the cluster version noted there cannot be read, is too old, or is above `newest`, the newest
-/// that the binary understands. Changes nothing.
+/// the cluster version noted there cannot be read or is above `newest`, the newest that the binary
+/// understands, or if the store has another format. Changes nothing.
 pub fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFileError> {
     let version = load(dir)?;
-    DataTooOld::check(version)
-        .map_err(|error| VersionFileError::DataTooOld(dir.to_owned(), error))?;
     BinaryTooOld::check(version, newest)
-        .map_err(|error| VersionFileError::BinaryTooOld(dir.to_owned(), error))
+        .map_err(|error| VersionFileError::BinaryTooOld(dir.to_owned(), error))?;
+
+    // A missing or damaged store passes, because opening it gives the better error.
+    match stored_key(&dir.join("store")) {
+        Err(error @ StoreError::Format { .. }) => Err(VersionFileError::Format(error)),
+        _ => Ok(()),
+    }
 }
 
 /// Reads the cluster version that is noted in `dir`. Without the file it is the first version.
@@ -233,7 +237,7 @@ impl Group {
     /// Commits a raise, and waits until this node has applied it.
     async fn raise_version(&self, version: ClusterVersion) -> Result<(), GroupError> {
         let deadline = Instant::now() + self.settings.write_timeout;
-        self.commit(&Proposal::RaiseVersion(version), deadline)
+        self.commit(&Proposal::RaiseVersion(version).into(), deadline)
             .await
             .map(drop)
     }

@@ -58,7 +58,8 @@ pub enum StoreError {
     /// Another version of Roster wrote the data, in another format.
     #[error(
         "the store of the raft group in {dir} has format {format}, and this version of Roster \
-         reads only format {FORMAT}; start the version of Roster that wrote it"
+         reads only format {FORMAT}. Nothing was changed. Make a backup with the version that \
+         wrote it, and restore that with this version (docs/guides/backup.md)"
     )]
     Format {
         /// The directory of the store.

@@ -11,9 +11,9 @@ use crate::raft::store::{
     disk::{Disk, DiskWrite, Tree},
 };
 
-/// The format of the whole store and of snapshots. New kinds of Raft data need no other number, but
-/// a new cluster version.
-pub(super) const FORMAT: u8 = 6;
+/// The format of the store, including its log entries. New kinds of Raft data need no other number,
+/// but a new cluster version.
+pub(super) const FORMAT: u8 = 7;
 const HEAD: usize = 1 + 4 + 4;
 /// The maximum number of bytes of content in a part. With its head a part has 4 KiB.
 pub(super) const PART: usize = 4_096 - HEAD;

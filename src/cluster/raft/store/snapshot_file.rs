@@ -20,11 +20,13 @@ use roster_wire::{
 };
 
 use crate::raft::{
-    store::{StoreError, record::FORMAT},
+    store::StoreError,
     transport::codec::{decode_meta, encode_meta},
     types::SnapshotMeta,
 };
 
+/// The format of the file. It outlives that of the store, so old backups can be restored.
+const FORMAT: u8 = 6;
 /// The maximum number of bytes of one message or block. A damaged length is found before so much
 /// memory is allocated.
 const LONGEST: usize = 64 << 20;

@@ -308,7 +308,7 @@ fn the_first_drain_of_a_large_service_takes_no_more_steps_than_that_of_a_small_o
         let (_, changes) = scene.machine.propose(proposal.clone());
         steps::take();
         for input in [
-            Input::Validate(Box::new(proposal)),
+            Input::Validate(Box::new(proposal.into())),
             Input::Committed(changes),
         ] {
             scene.node.handle(scene.now, input).expect("not refused");

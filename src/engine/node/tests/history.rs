@@ -460,7 +460,7 @@ impl World {
     fn propose(&mut self, proposal: Proposal) {
         let judged = self
             .node
-            .handle(self.now, Input::Validate(Box::new(proposal)));
+            .handle(self.now, Input::Validate(Box::new(proposal.into())));
         if let Ok(Reply::Validated(Some(proposal))) = judged {
             let (_, changes) = self.machine.propose(*proposal);
             self.handle(Input::Committed(changes));

@@ -39,7 +39,9 @@ fn set(nodes: &mut Nodes, group: &mut StandaloneMachine, enabled: Amended<bool>)
         service: key("s"),
         amendments,
     });
-    let Reply::Validated(Some(proposal)) = nodes.handle(0, Input::Validate(proposal.into())) else {
+    let Reply::Validated(Some(proposal)) =
+        nodes.handle(0, Input::Validate(Box::new(proposal.into())))
+    else {
         panic!("a change")
     };
     let (_, changes) = group.propose(*proposal);
@@ -256,10 +258,10 @@ fn a_proposal_is_refused_until_the_cluster_has_its_version() {
             threshold: Some(0.5),
         };
         let now = nodes.now();
-        nodes.nodes[0]
-            .as_mut()
-            .expect("runs")
-            .handle(now, Input::Validate(Proposal::Metadata(protect).into()))
+        nodes.nodes[0].as_mut().expect("runs").handle(
+            now,
+            Input::Validate(Box::new(Proposal::Metadata(protect).into())),
+        )
     };
     let refused = validate(0).expect_err("too early").to_string();
     assert!(

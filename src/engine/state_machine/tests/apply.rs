@@ -4,10 +4,10 @@
 use bytes::Bytes;
 use proptest::prelude::*;
 use roster_model::{
-    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, ClusterVersion, CommittedChange,
-    CommittedKey, CommittedValue, ExpiredValue, Instance, MetadataOperation, Namespace,
-    NamespaceOperation, Outcome, PersistentOperation, Proposal, ProposalId, RegistryError,
-    ServiceKey, ServiceMetadata, Switch, limits,
+    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, CommittedChange, CommittedKey,
+    CommittedValue, ExpiredValue, Instance, MetadataOperation, Namespace, NamespaceOperation,
+    Outcome, PersistentOperation, Proposal, ProposalId, RegistryError, ServiceKey, ServiceMetadata,
+    Switch, limits,
 };
 
 use crate::{
@@ -203,12 +203,12 @@ fn the_number_of_remembered_outcomes_is_bounded() {
         Outcome::Late,
         "known no more"
     );
-    for origin in 100..100 + deduplication::INITIAL_ORIGINS as u128 {
+    for origin in 100..100 + deduplication::ORIGINS as u128 {
         state.apply(&of(origin, 0, 0), register("s", 80));
     }
     assert_eq!(
         state.len(),
-        deduplication::INITIAL_ORIGINS + 1,
+        deduplication::ORIGINS + 1,
         "the one that did nothing for the longest is forgotten"
     );
 }
@@ -216,7 +216,6 @@ fn the_number_of_remembered_outcomes_is_bounded() {
 #[test]
 fn a_retry_is_recognized_after_all_members_of_the_largest_cluster_have_proposed_and_restarted() {
     let mut state = State::default();
-    state.apply(&of(7, 0, 0), Proposal::RaiseVersion(ClusterVersion::OLDEST));
     state.apply(&of(7, 1, 1), register("s", 80));
     for origin in 100..100 + 2 * limits::CLUSTER_SIZE as u128 {
         state.apply(&of(origin, 0, 0), deregister("s", 80));
@@ -227,14 +226,6 @@ fn a_retry_is_recognized_after_all_members_of_the_largest_cluster_have_proposed_
             .changes
             .is_empty(),
         "the instance stays deregistered"
-    );
-    for origin in 1_000..1_000 + deduplication::ORIGINS as u128 {
-        state.apply(&of(origin, 0, 0), register("s", 80));
-    }
-    assert_eq!(
-        state.len(),
-        deduplication::ORIGINS + 2,
-        "the origins, the instance and the version"
     );
 }
 

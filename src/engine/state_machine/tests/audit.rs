@@ -2,9 +2,9 @@
 
 use compact_str::{CompactString, format_compact};
 use roster_model::{
-    AccessOperation, Audience, AuditRecord, AuditedRequest, ChangedBy, CommittedKey,
-    CommittedValue, Config, ConfigAttributes, ConfigKey, ConfigOperation, NamespaceQuotas, Outcome,
-    Precondition, Proposal, ProposalId, User, limits,
+    AccessOperation, Audience, AuditRecord, AuditedRequest, ChangedBy, Command, CommittedKey,
+    CommittedValue, Config, ConfigAttributes, ConfigKey, ConfigOperation, Outcome, Precondition,
+    Proposal, ProposalId, StorageLimits, User, limits,
 };
 use roster_wire::raft::{encode, encode_value};
 
@@ -34,28 +34,29 @@ fn config(namespace: &str, content: &str) -> Config {
     )
 }
 
-fn publish(user: &str, config: Config) -> Proposal {
-    Proposal::Config(ConfigOperation::publish(config)).audited(request(user, "publishConfig"))
+fn publish(user: &str, config: Config) -> Command {
+    Command::audited(
+        Proposal::Config(ConfigOperation::publish(config)),
+        request(user, "publishConfig"),
+    )
 }
 
-fn create_user(by: &str, name: &str) -> Proposal {
+fn create_user(by: &str, name: &str) -> Command {
     let operation = AccessOperation::CreateUser(User::new(name, "hash"));
-    Proposal::Access(operation).audited(request(by, "createUser"))
+    Command::audited(Proposal::Access(operation), request(by, "createUser"))
 }
 
-/// Applies a proposal with the limits of a node that has `total` bytes.
-fn apply_within(state: &mut State, total: usize, proposal: Proposal) -> Outcome {
-    let quotas = NamespaceQuotas {
-        storage_total: total,
-        ..NamespaceQuotas::default()
-    };
-    let limited = quotas.limit(Box::new(proposal));
-    state.apply_without_id(limited).outcome
+/// Applies a command with the limits of a node that has `total` bytes.
+fn apply_within(state: &mut State, total: usize, command: Command) -> Outcome {
+    let limits = Some(StorageLimits { total, quota: None });
+    state
+        .apply_without_id(Command { limits, ..command })
+        .outcome
 }
 
 #[track_caller]
-fn accept(state: &mut State, proposal: Proposal) {
-    assert_eq!(apply_within(state, 1 << 30, proposal), Outcome::Done);
+fn accept(state: &mut State, command: Command) {
+    assert_eq!(apply_within(state, 1 << 30, command), Outcome::Done);
 }
 
 /// Adds `count` records about configs, which is much faster than publishing as many.
@@ -98,7 +99,10 @@ fn only_a_proposal_that_changes_something_gets_a_record() {
     let outdated = Proposal::Config(outdated.expecting(Precondition::Md5("other".into())));
     for (total, refused) in [
         (1 << 30, create_user("root", "ann")),
-        (1 << 30, outdated.audited(request("ann", "publishConfig"))),
+        (
+            1 << 30,
+            Command::audited(outdated, request("ann", "publishConfig")),
+        ),
         (1, publish("ann", config("shop", "too long for the room"))),
     ] {
         let outcome = apply_within(&mut state, total, refused);
@@ -125,7 +129,7 @@ fn the_record_of_a_config_has_its_name_and_revision_and_adds_little_to_the_log()
     assert!(matches!(stored, Some(CommittedValue::Config(config)) if config.revision == 1));
     accept(&mut state, publish("deploy", config("shop", "b")));
     let removal = ConfigOperation::remove(key, "", ChangedBy::default());
-    let removal = Proposal::Config(removal).audited(request("deploy", "removeConfig"));
+    let removal = Command::audited(Proposal::Config(removal), request("deploy", "removeConfig"));
     accept(&mut state, removal);
 
     let records: Vec<AuditRecord> = state.audit_records().collect();
@@ -251,7 +255,7 @@ fn many_namespaces_give_a_user_no_more_room() {
 fn records_alone_are_no_user_data() {
     let mut state = State::default();
     let join = Proposal::RecordMemberChange(Box::new(request("root", "joinCluster")));
-    accept(&mut state, join);
+    accept(&mut state, join.into());
 
     assert_eq!(state.audit_records().count(), 1);
     assert!(!state.has_user_data());

@@ -1,9 +1,9 @@
 //! Changes of configs, and which former versions are kept.
 
 use roster_model::{
-    Audience, ChangedBy, ClusterVersion, CommittedKey, Config, ConfigAttributes, ConfigError,
-    ConfigKey, ConfigOperation, NamespaceOperation, Outcome, Precondition, Proposal, ProposalId,
-    WriteMode, limits, md5_of,
+    Audience, ChangedBy, CommittedKey, Config, ConfigAttributes, ConfigError, ConfigKey,
+    ConfigOperation, NamespaceOperation, Outcome, Precondition, Proposal, ProposalId, WriteMode,
+    limits, md5_of,
 };
 
 use crate::{
@@ -382,19 +382,6 @@ fn a_config_that_clients_encrypt_takes_no_plain_content() {
         )
     };
     let mut scene = Scene::new();
-    for config in [
-        encrypted("cipher-aes-old", "c1"),
-        config("cipher-aes-old", "plain"),
-    ] {
-        assert_eq!(
-            scene.publish(config),
-            Outcome::Done,
-            "the rule begins with the first raise"
-        );
-    }
-    scene
-        .machine
-        .propose(Proposal::RaiseVersion(ClusterVersion::OLDEST));
     assert_eq!(
         scene.publish(encrypted("cipher-aes-db", "c1")),
         Outcome::Done

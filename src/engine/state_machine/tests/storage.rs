@@ -3,18 +3,22 @@
 use compact_str::{CompactString, format_compact};
 use roster_model::{
     AccessError, AccessOperation, Address, Amended, AmendedMetadata, Amendment, AuditedRequest,
-    ChangedBy, ClusterMetadata, ClusterVersion, CommittedChange, CommittedKey, CommittedValue,
-    Config, ConfigAttributes, ConfigKey, ConfigOperation, EvictedMember, EvictionOperation,
-    FormerConfig, HealthChecker, HostKey, HybridTime, Instance, Maintenance, MaintenanceOperation,
-    Metadata, MetadataOperation, Namespace, NamespaceOperation, NamespaceQuotas, NodeId, Origin,
-    OriginOperation, OriginSettings, Outcome, Permission, PersistentOperation, Proposal,
-    RegistryError, Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata,
-    StorageError, StorageScope, Switch, TokenId, User, ValueCopy, VersionEnd, WriteMode, limits,
+    ChangedBy, ClusterMetadata, ClusterVersion, Command, CommittedChange, CommittedKey,
+    CommittedValue, Config, ConfigAttributes, ConfigKey, ConfigOperation, EvictedMember,
+    EvictionOperation, FormerConfig, HealthChecker, HostKey, HybridTime, Instance, Maintenance,
+    MaintenanceOperation, Metadata, MetadataOperation, Namespace, NamespaceOperation,
+    NamespaceQuotas, NodeId, Origin, OriginOperation, OriginSettings, Outcome, Permission,
+    PersistentOperation, Proposal, RegistryError, Requester, Revocation, RoleMember, Selector,
+    ServiceKey, ServiceMetadata, StorageError, StorageScope, Switch, TokenId, User, ValueCopy,
+    VersionEnd, WriteMode, limits,
 };
 use roster_wire::raft::encode_value;
 use strum::IntoEnumIterator;
 
-use crate::state_machine::{ApplyResult, State, StorageLevel};
+use crate::{
+    description::Description,
+    state_machine::{ApplyResult, State, StorageLevel},
+};
 
 const TOTAL: usize = 1024 * 1024;
 const TENANT: &str = "shop";
@@ -42,8 +46,11 @@ impl Scene {
     }
 
     fn propose(&mut self, proposal: Proposal) -> ApplyResult {
-        let limited = self.quotas.limit(Box::new(proposal));
-        self.state.apply_without_id(limited)
+        let namespace = Description::of(&proposal).namespace;
+        self.state.apply_without_id(Command {
+            limits: Some(self.quotas.storage_limits(namespace.as_deref())),
+            ..proposal.into()
+        })
     }
 
     #[track_caller]

@@ -1,16 +1,12 @@
 //! Responses while the nodes cannot agree. There are no recordings of this.
 
-use std::sync::{
-    Arc, OnceLock,
-    atomic::{AtomicUsize, Ordering::Relaxed},
-};
+use std::sync::{Arc, OnceLock};
 
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{node::Reply, serving::DataState};
 use roster_engine_test_support::data_state;
-use roster_model::Proposal;
+use roster_model::Command;
 use roster_runtime::Runtime;
-use serde_json::json;
 
 use super::{send::Target, simulated::on_node_of};
 use crate::server::support::{HttpRequest, openapi::readers};
@@ -20,7 +16,7 @@ struct FailingGroup(GroupError);
 
 #[tonic::async_trait]
 impl Consensus for FailingGroup {
-    async fn propose(&self, _: Proposal) -> Result<Reply, GroupError> {
+    async fn propose(&self, _: Command) -> Result<Reply, GroupError> {
         Err(self.0.clone())
     }
 
@@ -106,52 +102,6 @@ fn writes_that_need_the_raft_group_fail_with_the_reason() {
                 );
             },
         );
-    }
-}
-
-/// A Raft group that commits some proposals, and then has no quorum.
-struct FadingGroup {
-    group: Arc<dyn Consensus>,
-    commits: usize,
-    proposals: AtomicUsize,
-}
-
-#[tonic::async_trait]
-impl Consensus for FadingGroup {
-    async fn propose(&self, proposal: Proposal) -> Result<Reply, GroupError> {
-        if self.proposals.fetch_add(1, Relaxed) >= self.commits {
-            return Err(GroupError::Unavailable("no leader".to_owned()));
-        }
-        self.group.propose(proposal).await
-    }
-
-    async fn catch_up(&self) -> Result<(), GroupError> {
-        self.group.catch_up().await
-    }
-}
-
-#[test]
-fn a_change_that_fails_halfway_does_not_say_that_nothing_was_changed() {
-    for (commits, expected) in [(0, 503), (1, 504), (2, 200)] {
-        let group = |runtime: &Arc<Runtime>| -> Arc<dyn Consensus> {
-            Arc::new(FadingGroup {
-                group: super::simulated::instant_consensus(runtime),
-                commits,
-                proposals: AtomicUsize::new(0),
-            })
-        };
-        on_node_of(group, |target| async move {
-            for service in ["orders", "billing"] {
-                let path =
-                    format!("/nacos/v1/ns/instance?serviceName={service}&ip=10.7.7.7&port=1");
-                assert_eq!(ask(&target, "POST", &path).await.0, 200);
-            }
-
-            let drain = HttpRequest::new("POST", "/roster/v1/instances/drain-all")
-                .json(&json!({"ip": "10.7.7.7", "port": 1, "timeoutMillis": 0}));
-            let answer = target.send(&drain).await.expect("an answer");
-            assert_eq!(answer.status, expected, "{}", answer.text());
-        });
     }
 }
 

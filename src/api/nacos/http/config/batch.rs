@@ -1,5 +1,6 @@
 //! Exports, imports, copies and removes several configs.
 
+use axum::http::StatusCode;
 use compact_str::CompactString;
 use futures_util::TryFutureExt;
 use roster_model::ConfigKey;
@@ -109,9 +110,12 @@ impl From<BatchError> for NacosError {
             BatchError::Group(error) => error.into(),
             BatchError::Budget(error) => error.into(),
             BatchError::NoNamespace(_) | BatchError::Invalid(_) => Self::validation(error),
-            BatchError::Interrupted(.., ref why) => {
-                Self::Refused(why.status(), 30_000, "server error", error.to_string())
-            }
+            BatchError::Rejected(..) => Self::Refused(
+                StatusCode::CONFLICT,
+                30_000,
+                "server error",
+                error.to_string(),
+            ),
         }
     }
 }
@@ -169,12 +173,7 @@ impl NacosCall<'_> {
         // Each config of the batch gets a copy of the author.
         let by = self.author()?;
         by.check().map_err(NacosError::validation)?;
-        Ok(BatchSender {
-            principal: self.context.defer_authorization(),
-            agent: self.context.caller.agent.clone(),
-            by,
-            memory: self.context.memory.clone(),
-        })
+        Ok(self.context.batch_sender(by))
     }
 }
 
@@ -260,7 +259,7 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         let target = namespace.clone();
         let BatchSender { by, memory, .. } = sender.clone();
         let archive = api
-            .work_on_configs(&sender.principal, move || {
+            .work_on_configs(sender.writer.principal(), move || {
                 archive::read(&zip, &target, &by, archive::ArchiveLimits::UPLOAD, &memory)
             })
             .await?;

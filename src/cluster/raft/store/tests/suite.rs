@@ -30,7 +30,7 @@ fn command(number: u64, proposal: &Proposal) -> RaftCommand {
             number,
             oldest: 0,
         },
-        proposal,
+        &proposal.clone().into(),
     ))
 }
 

@@ -70,8 +70,8 @@ pub(super) async fn answer(group: &Arc<Group>, mut requests: mpsc::Receiver<Call
 async fn answer_one(group: &Group, request: Request) -> Answer {
     let result = match request {
         Request::Put(key, version) if key >= OVERRIDES => amend(group, key, version).await,
-        Request::Put(key, version) => group.propose(registration(key, version)).await.map(drop),
-        Request::Delete(key) => group.propose(deregistration(key)).await.map(drop),
+        Request::Put(key, version) => propose(group, registration(key, version)).await,
+        Request::Delete(key) => propose(group, deregistration(key)).await,
         Request::Read(key) => match group.catch_up().await {
             Ok(()) => return read(group, key),
             Err(failure) => Err(failure),
@@ -86,7 +86,7 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
                 service: numbered(number),
                 instance,
             };
-            group.propose(Proposal::Instance(operation)).await.map(drop)
+            propose(group, Proposal::Instance(operation)).await
         }
         Request::Count(number) => {
             // The engine has no peers for Distro here, so only the persistent data counts.
@@ -99,7 +99,7 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
                 Err(rejection) => Err(rejection.into()),
             }
         }
-        Request::Publish(bytes) => group.propose(publication(bytes)).await.map(drop),
+        Request::Publish(bytes) => propose(group, publication(bytes)).await,
         Request::Members(change) => group.change_members(change, None).await.map(drop),
         Request::Backup => match group.backup().await {
             Ok(backup) => {
@@ -121,10 +121,15 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "the writer is in a higher crate")]
+async fn propose(group: &Group, change: Proposal) -> Result<(), GroupError> {
+    group.propose(change.into()).await.map(drop)
+}
+
 /// The node refuses overrides for a service that it does not know yet, so it catches up first.
 async fn amend(group: &Group, key: u16, version: u64) -> Result<(), GroupError> {
     group.catch_up().await?;
-    group.propose(amendment(key, version)).await.map(drop)
+    propose(group, amendment(key, version)).await
 }
 
 fn read(group: &Group, key: u16) -> Answer {
