@@ -53,13 +53,17 @@ pub(crate) async fn clone(
     let sender = batch_sender(context, &format!("cloned from {key}"));
     // A batch of one copy. An empty group or `dataId` means that of the source.
     let wanted = vec![(source.serial, request.to_group, request.to_data_id)];
-    let copies = context.api.copies_of(&sender, namespace, wanted)?;
+    let copies = context
+        .api
+        .configs()
+        .copies_of(&sender, namespace, wanted)?;
     for copy in &copies {
         resolve::copy(context, &key, &copy.key).await?;
     }
     let policy = policy(request.overwrite);
     let (change, report) = context
         .api
+        .configs()
         .prepare_import(&sender, None, copies, policy)
         .await?;
     refuse_skipped(&report, policy)?;
@@ -67,6 +71,7 @@ pub(crate) async fn clone(
     Ok(Prepared::new(change, move |proposals| async move {
         let report = context
             .api
+            .configs()
             .apply_import(&sender, proposals, report, policy)
             .await?;
         refuse_skipped(&report, policy)?;
@@ -130,6 +135,7 @@ pub(crate) async fn import(
     let archive = unpack(context, &sender, request).await?;
     let (mut change, report) = context
         .api
+        .configs()
         .prepare_import(&sender, None, archive.configs, policy)
         .await?;
     change.ignored = archive.unrecognized;
@@ -137,6 +143,7 @@ pub(crate) async fn import(
     Ok(Prepared::new(change, move |proposals| async move {
         let report = context
             .api
+            .configs()
             .apply_import(&sender, proposals, report, policy)
             .await?;
         if policy == ConflictPolicy::Overwrite {

@@ -39,7 +39,7 @@ pub(crate) fn find_current(
     key: &Authorized<ConfigKey>,
     gray: &str,
 ) -> ApiResult<Config> {
-    match api.config(key, gray)? {
+    match api.configs().config(key, gray)? {
         Some(config) => Ok(config),
         None => Err(missing_release(key, gray)),
     }
@@ -57,7 +57,7 @@ fn missing_release(key: &Authorized<ConfigKey>, gray: &str) -> ApiError {
 
 /// Finds a version in the history of a config. Fails with status 404 if there is none.
 fn find_revision(api: &Api, key: &Authorized<ConfigKey>, revision: u64) -> ApiResult<Config> {
-    for (config, _) in api.versions(key)? {
+    for (config, _) in api.configs().versions(key)? {
         if config.revision == revision {
             return Ok(config);
         }
@@ -79,7 +79,10 @@ pub(crate) async fn list(
     let filter = config_filter(&params)?;
     let principal = context.defer_authorization();
     let limit = params.limit.parse_positive_or(usize::MAX)?;
-    let (configs, next) = api.list_configs(&principal, filter, limit).await?;
+    let (configs, next) = api
+        .configs()
+        .list_configs(&principal, filter, limit)
+        .await?;
     if configs.is_empty() {
         resolve::config_filter(
             context,
@@ -111,7 +114,7 @@ pub(crate) async fn applied(
     let namespace = resolve::namespace(context, &params.namespace).await?;
     let principal = context.defer_authorization();
 
-    let list = api.applied_configs(&principal, namespace).await?;
+    let list = api.configs().applied_configs(&principal, namespace).await?;
     let encoding = api.work_on_configs(&principal, move || EncodedJson::of(&list));
     Ok(encoding.await?)
 }
@@ -166,7 +169,7 @@ pub(crate) async fn history(
     params: ConfigParams,
 ) -> ApiResult<ConfigVersionList> {
     let key = resolve::config(context, &params.config).await?;
-    let history = context.api.versions(&key)?;
+    let history = context.api.configs().versions(&key)?;
     let versions = history.into_iter().map(|(config, end)| HistoricalVersion {
         version: (&config).into(),
         current: end.is_none(),
@@ -187,7 +190,7 @@ pub(crate) async fn listeners(
     params: ConfigParams,
 ) -> ApiResult<ConfigListenerList> {
     let key = resolve::known_config(context, &params.config).await?;
-    Ok(context.api.config_listeners(&key).await?)
+    Ok(context.api.configs().config_listeners(&key).await?)
 }
 
 /// The compare-and-set condition for `expectedMd5`. Without an MD5 the change is unconditional.
@@ -250,7 +253,7 @@ async fn merge_draft(
     // Whether a merge succeeds tells something about the content.
     principal.authorize(OperationId::GetConfig, &**key)?;
 
-    let current = api.config(key, NO_GRAY)?;
+    let current = api.configs().config(key, NO_GRAY)?;
     let (revision, md5) = match &current {
         Some(config) => (config.revision, config.md5.clone()),
         None => (0, CompactString::default()),
@@ -379,7 +382,7 @@ fn published_attributes(
     key: &Authorized<ConfigKey>,
     request: &PublishRequest,
 ) -> ApiResult<ConfigAttributes> {
-    let stored = match api.config(key, NO_GRAY)? {
+    let stored = match api.configs().config(key, NO_GRAY)? {
         Some(config) => config.attributes,
         None => ConfigAttributes::default(),
     };
@@ -407,7 +410,7 @@ pub(crate) async fn compare_draft(
 ) -> ApiResult<EncodedJson<DraftComparison>> {
     let key = resolve::new_config(context, &draft.config).await?;
     check_draft_size(&draft.content)?;
-    let current = context.api.config(&key, NO_GRAY)?;
+    let current = context.api.configs().config(&key, NO_GRAY)?;
     let stored_format = match &current {
         Some(config) => config.attributes.format,
         None => ConfigFormat::default(),
@@ -480,7 +483,7 @@ pub(crate) async fn promote(
 
     let mut merge = MergeOutcome::NotNeeded;
     let mut checked_md5 = CompactString::default();
-    if let Some(replaced) = context.api.config(&key, NO_GRAY)? {
+    if let Some(replaced) = context.api.configs().config(&key, NO_GRAY)? {
         merge = check_promotion(context, &key, &replaced, &config, request.force_conflicts).await?;
         checked_md5 = replaced.md5;
         config.attributes = promoted_attributes(config.attributes, replaced.attributes);
@@ -521,6 +524,7 @@ async fn check_promotion(
 ) -> ApiResult<MergeOutcome> {
     let Context { api, principal, .. } = context;
     if !api
+        .configs()
         .is_undone_by_promotion(principal, key, replaced, gray)
         .await?
     {
@@ -560,10 +564,15 @@ pub(crate) async fn remove(
     let mode = write_mode(declarative, params.force_conflicts.parse_or(false)?, gray)?;
 
     context.api.group.catch_up().await?;
-    let existed = context.api.versions(&key)?.iter().any(|(config, end)| {
-        let is_current = end.is_none();
-        is_current && (gray.is_empty() || config.audience.gray_name() == gray)
-    });
+    let existed = context
+        .api
+        .configs()
+        .versions(&key)?
+        .iter()
+        .any(|(config, end)| {
+            let is_current = end.is_none();
+            is_current && (gray.is_empty() || config.audience.gray_name() == gray)
+        });
     // If the config is gone already, a declarative removal still forgets what was applied to it.
     if !existed && !declarative {
         return Err(missing_release(&key, gray));

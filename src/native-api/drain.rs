@@ -87,14 +87,18 @@ fn prepare(
     undo: EndpointRequest,
 ) -> ApiResult<Prepared<'_, DrainResponse>> {
     let change = Change {
-        proposals: context.api.drain_proposals(&target, false)?,
+        proposals: context.api.drains().proposals(&target, false)?,
         undo: Some(undo.into()),
         ..Change::default()
     };
 
     // A drain makes its proposals itself, because it repeats them if an instance registers again.
     Ok(Prepared::new(change, move |_| async move {
-        let report = context.api.drain(&target, wait, context.writer()).await?;
+        let report = context
+            .api
+            .drains()
+            .drain(&target, wait, context.writer())
+            .await?;
         describe(context, report, &target.ip, Some(target.port)).await
     }))
 }
@@ -104,13 +108,13 @@ fn prepare_undo<'a>(
     context: &'a Context,
     target: &DrainTarget,
 ) -> ApiResult<Prepared<'a, DrainResponse>> {
-    for service in context.api.services_to_drain(target)? {
+    for service in context.api.drains().services_to_drain(target)? {
         // This tells a plan not to show a refusal about a service that the sender may not read.
         let service = context.authorize(service.into_inner())?;
         check_undo_is_effective(context, &service, target)?;
     }
 
-    let proposals = context.api.drain_proposals(target, true)?;
+    let proposals = context.api.drains().proposals(target, true)?;
     let response = DrainResponse {
         instance_count: proposals.len(),
         ..DrainResponse::default()
@@ -128,7 +132,11 @@ fn check_undo_is_effective(
     let Some((_, view)) = context.api.service(service)? else {
         return Ok(());
     };
-    for (address, _) in context.api.addresses_at(service, &target.ip, target.port)? {
+    for (address, _) in context
+        .api
+        .drains()
+        .addresses_at(service, &target.ip, target.port)?
+    {
         check_not_in_maintenance(&view, &address)?;
 
         let is_enabled = view
@@ -188,7 +196,11 @@ pub(crate) async fn describe(
     port: Option<u16>,
 ) -> ApiResult<DrainResponse> {
     let mut other_services = Vec::new();
-    for service in context.api.services_in_use(&context.principal, ip, port)? {
+    for service in context
+        .api
+        .drains()
+        .services_in_use(&context.principal, ip, port)?
+    {
         if other_services.len() < MAX_OTHER_SERVICES
             && report.services.binary_search(&*service).is_err()
         {

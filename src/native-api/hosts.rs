@@ -37,12 +37,14 @@ pub(crate) async fn drain(
     let wait = check_wait(request.timeout_millis, request.grace_millis)?;
 
     // A host without instances is usually a mistake, unless its maintenance is being extended.
-    let is_new = api.maintenance(&host)?.is_none();
+    let is_new = api.drains().maintenance(&host)?.is_none();
     if is_new && !request.allow_empty {
         resolve::require_instances_on(context, &host).await?;
     }
 
-    let maintenance = api.new_maintenance(&host, principal.requester(), reason, duration)?;
+    let maintenance =
+        api.drains()
+            .new_maintenance(&host, principal.requester(), reason, duration)?;
     let described = HostMaintenance::from(&maintenance);
     let at = maintenance.at;
     let end = endpoints::ENABLE_HOST.request(&HostParams {
@@ -52,14 +54,17 @@ pub(crate) async fn drain(
     let begin = MaintenanceOperation::Begin(Box::new(maintenance));
     let change = Change {
         proposals: vec![Proposal::Maintenance(begin)],
-        host_instances: api.instances_on(&host)?,
+        host_instances: api.drains().instances_on(&host)?,
         undo: is_new.then(|| end.into()),
         ..Change::default()
     };
 
     Ok(Prepared::new(change, move |proposals| async move {
         propose_all(context, proposals).await?;
-        let report = api.wait_for_host(&host, at, wait, context.writer()).await?;
+        let report = api
+            .drains()
+            .wait_for_host(&host, at, wait, context.writer())
+            .await?;
         Ok(DrainResponse {
             maintenance: Some(described),
             ..describe(context, report, &host.ip, None).await?
@@ -88,7 +93,7 @@ pub(crate) async fn enable(
     let host = resolve::host(context, &params.namespace, &params.ip).await?;
     let maintenance = resolve::maintenance(context, &host).await?;
 
-    let host_instances = context.api.instances_on(&host)?;
+    let host_instances = context.api.drains().instances_on(&host)?;
     let end = MaintenanceOperation::End(host.into_inner());
     let change = Change {
         proposals: vec![Proposal::Maintenance(end)],

@@ -19,9 +19,11 @@ const HOUR: Millis = 3_600_000;
 pub(crate) async fn losses(context: &Context, params: LossParams) -> ApiResult<IncidentList> {
     let wanted = params.namespace.non_empty().unwrap_or("*");
     let namespace = resolve::namespace_or_all(context, wanted).await?;
-    let losses = context
-        .api
-        .losses(&context.principal, namespace.as_deref(), context.language());
+    let losses =
+        context
+            .api
+            .losses()
+            .report(&context.principal, namespace.as_deref(), context.language());
     Ok(losses.await?)
 }
 

@@ -303,6 +303,7 @@ pub(crate) async fn known_service(
     let is_known = is_registered_here(context, &key)
         || has_subscribers
         || !api
+            .losses()
             .lost_instances(&key, context.language())
             .await?
             .is_empty()
@@ -562,7 +563,7 @@ pub(crate) fn address_in_cluster(
     (ip, port): (&str, u16),
     cluster: &str,
 ) -> ApiResult<Address> {
-    let addresses = context.api.addresses_at(key, ip, port)?;
+    let addresses = context.api.drains().addresses_at(key, ip, port)?;
     if cluster.is_empty()
         && let [(only, _)] = addresses.as_slice()
     {
@@ -612,7 +613,10 @@ pub(crate) async fn address(context: &Context, request: &DrainAllRequest) -> Api
     };
 
     let has_just_left = !request.undo
-        && api.services_in_use(&principal, ip, Some(*port))?.is_empty()
+        && api
+            .drains()
+            .services_in_use(&principal, ip, Some(*port))?
+            .is_empty()
         && api
             .has_ended_at(&principal, &host, *port, JUST_LEFT)
             .await?;
@@ -633,7 +637,7 @@ pub(crate) async fn host(context: &Context, id: &str, ip: &str) -> ApiResult<Aut
         .principal
         .filter(OperationId::DrainHost, host.clone())
     {
-        Some(visible) => context.api.maintenance(&visible)?.is_some(),
+        Some(visible) => context.api.drains().maintenance(&visible)?.is_some(),
         None => false,
     };
     if !is_in_maintenance {
@@ -661,6 +665,7 @@ pub(crate) async fn require_instances_on(
 fn address_not_found(context: &Context, host: &HostKey, port: Option<u16>) -> ApiError {
     let in_use = context
         .api
+        .drains()
         .services_in_use(&context.principal, &host.ip, port)
         .unwrap_or_default();
     let other_namespace = in_use.first().map(|service| &service.namespace);
@@ -688,10 +693,10 @@ pub(crate) async fn maintenance(
     context: &Context,
     host: &Authorized<HostKey>,
 ) -> ApiResult<Arc<Maintenance>> {
-    if context.api.maintenance(host)?.is_none() {
+    if context.api.drains().maintenance(host)?.is_none() {
         confirm_absence(context).await?;
     }
-    context.api.maintenance(host)?.ok_or_else(|| {
+    context.api.drains().maintenance(host)?.ok_or_else(|| {
         ApiError::not_found(ErrorCode::MaintenanceNotFound)
             .with("ip", &host.ip)
             .with("namespace", &host.namespace)
@@ -719,11 +724,11 @@ async fn authorize_config(
 }
 
 async fn require_config(context: &Context, key: &Authorized<ConfigKey>) -> ApiResult<()> {
-    if context.api.has_versions(key)? {
+    if context.api.configs().has_versions(key)? {
         return Ok(());
     }
     confirm_absence(context).await?;
-    if context.api.has_versions(key)? {
+    if context.api.configs().has_versions(key)? {
         return Ok(());
     }
     namespace(context, &key.namespace).await?;
@@ -766,7 +771,14 @@ pub(crate) async fn known_config(
 ) -> ApiResult<Authorized<ConfigKey>> {
     let api = &context.api;
     let key = authorize_config(context, names).await?;
-    if !api.has_versions(&key)? && api.config_listeners(&key).await?.listeners.is_empty() {
+    if !api.configs().has_versions(&key)?
+        && api
+            .configs()
+            .config_listeners(&key)
+            .await?
+            .listeners
+            .is_empty()
+    {
         require_config(context, &key).await?;
     }
     Ok(key)
@@ -779,7 +791,7 @@ pub(crate) async fn new_config(
 ) -> ApiResult<Authorized<ConfigKey>> {
     let key = authorize_config(context, names).await?;
     namespace(context, &key.namespace).await?;
-    if !context.api.has_versions(&key)?
+    if !context.api.configs().has_versions(&key)?
         && let Err(error) = check_new_name(context, &key.id, config_name(&key)).await
         && !is_awaited(context, &key).await?
     {
@@ -796,7 +808,7 @@ async fn is_awaited(context: &Context, key: &ConfigKey) -> ApiResult<bool> {
     else {
         return Ok(false);
     };
-    let list = context.api.config_listeners(&key).await?;
+    let list = context.api.configs().config_listeners(&key).await?;
     Ok(!list.listeners.is_empty())
 }
 
@@ -832,6 +844,7 @@ pub(crate) async fn config_filter(
     let whole_namespace = ConfigFilter::all_of(namespace)?;
     let (_, configs) = context
         .api
+        .configs()
         .find_configs(&context.principal, whole_namespace, 0..usize::MAX)
         .await?;
     let groups: BTreeSet<&str> = configs

@@ -210,7 +210,10 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
     let filter = InstancePageFilter::parse(&params)?;
 
     // A service that has vanished is still shown while it has lost instances.
-    let mut lost = api.lost_instances(&service, context.language()).await?;
+    let mut lost = api
+        .losses()
+        .lost_instances(&service, context.language())
+        .await?;
     let view = match api.service(&service)? {
         Some((_, view)) if view.listed => view,
         _ if !lost.is_empty() => ServiceView::empty(),

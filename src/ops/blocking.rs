@@ -2,7 +2,11 @@
 
 use std::any::Any;
 
+use roster_auth::Principal;
+use roster_runtime::FairQueue;
 use tokio::task::{JoinError, JoinHandle};
+
+use crate::{Ops, OpsError};
 
 type ErasedResult = Box<dyn Any + Send>;
 
@@ -22,4 +26,41 @@ pub(crate) fn run_blocking<T: Send + 'static>(
 
 fn spawn_erased(work: Box<dyn FnOnce() -> ErasedResult + Send>) -> JoinHandle<ErasedResult> {
     tokio::task::spawn_blocking(work)
+}
+
+impl Ops {
+    /// Runs CPU-heavy `work`, such as a search or an export of configs, on a blocking thread, one
+    /// job at a time. `principal` only serves to queue callers fairly: no permission is checked.
+    /// Fails if `work` panics.
+    pub async fn work_on_configs<T: Send + 'static>(
+        &self,
+        principal: &Principal,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, OpsError> {
+        run_in_turn(&self.config_work, principal, work).await
+    }
+
+    /// Like [`Self::work_on_configs`], for `work` that each write needs, such as a syntax check. It
+    /// has a queue of its own, so that no write waits behind a diff or a search.
+    pub async fn check_write<T: Send + 'static>(
+        &self,
+        principal: &Principal,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, OpsError> {
+        run_in_turn(&self.write_checks, principal, work).await
+    }
+}
+
+async fn run_in_turn<T: Send + 'static>(
+    queue: &FairQueue,
+    principal: &Principal,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, OpsError> {
+    let turn = queue.turn(principal.quota_key()).await;
+    // The turn lasts as long as the work, also if its caller hangs up.
+    let job = run_blocking(move || {
+        let _turn = turn;
+        work()
+    });
+    job.await.map_err(|_| OpsError::Search)
 }

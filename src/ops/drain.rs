@@ -234,13 +234,26 @@ fn proposal(service: &ServiceKey, address: &Address, at: Option<HybridTime>) -> 
     })
 }
 
+/// The operations that take instances and hosts out of traffic.
+#[derive(Clone, Copy)]
+pub struct Drains<'a> {
+    pub(crate) ops: &'a Ops,
+}
+
 impl Ops {
+    /// The operations that take instances and hosts out of traffic.
+    pub fn drains(&self) -> Drains<'_> {
+        Drains { ops: self }
+    }
+}
+
+impl<'a> Drains<'a> {
     /// Hides the target's instances from all lists through Raft, and waits until no client uses
     /// them. Then it waits for the grace period, because a client may have chosen an instance just
     /// before. After the timeout the instances stay hidden, and the report has `drained: false`. A
     /// target without instances counts as drained.
     pub async fn drain(
-        &self,
+        self,
         target: &DrainTarget,
         wait: DrainWait,
         writer: &Writer,
@@ -271,10 +284,10 @@ impl Ops {
         }
     }
 
-    /// Waits like [`Ops::drain`] for the instances of a host, whose maintenance was committed with
+    /// Waits like [`Drains::drain`] for the instances of a host, whose maintenance was committed with
     /// the time `at`. Later instances are never in a list, so they need no wait.
     pub async fn wait_for_host(
-        &self,
+        self,
         host: &Authorized<HostKey>,
         at: HybridTime,
         wait: DrainWait,
@@ -286,6 +299,7 @@ impl Ops {
         for (service, address) in self.instances_on(host)? {
             // The proof for the host covers all services of its namespace.
             let service = self
+                .ops
                 .authorizer
                 .node()
                 .authorize(OperationId::DrainHost, service)?;
@@ -303,14 +317,10 @@ impl Ops {
         Ok(report.completed(&drains, start))
     }
 
-    /// The proposals with which [`Ops::drain`] would begin, or with `undo` those that put the
+    /// The proposals with which [`Drains::drain`] would begin, or with `undo` those that put the
     /// instances back into the lists. There is one for each instance with the target's address.
-    pub fn drain_proposals(
-        &self,
-        target: &DrainTarget,
-        undo: bool,
-    ) -> Result<Vec<Proposal>, OpsError> {
-        let now = self.connections.runtime().time();
+    pub fn proposals(self, target: &DrainTarget, undo: bool) -> Result<Vec<Proposal>, OpsError> {
+        let now = self.ops.connections.runtime().time();
         let mut proposals = Vec::new();
         for service in self.services_to_drain(target)? {
             for (address, published) in self.addresses_at(&service, &target.ip, target.port)? {
@@ -323,7 +333,7 @@ impl Ops {
 
     /// The services that a target stands for now. Fails if the sender may not change one of them.
     pub fn services_to_drain(
-        &self,
+        self,
         target: &DrainTarget,
     ) -> Result<Vec<Authorized<ServiceKey>>, OpsError> {
         let (namespace, principal) = match &target.scope {
@@ -343,7 +353,7 @@ impl Ops {
     /// Hides those of the target's instances that are not in `drains`, and adds them. Returns
     /// whether there were any.
     async fn begin_missing_drains(
-        &self,
+        self,
         writer: &Writer,
         target: &DrainTarget,
         drains: &mut Vec<ActiveDrain>,
@@ -369,7 +379,7 @@ impl Ops {
     /// Waits until no client uses the instances, at most until `deadline`, and then for the grace
     /// period.
     async fn wait_with_grace(
-        &self,
+        self,
         writer: &Writer,
         drains: &mut [ActiveDrain],
         deadline: Instant,
@@ -397,9 +407,9 @@ impl Ops {
     }
 
     /// The grace period for these instances if the caller has chosen none.
-    fn default_grace(&self, drains: &[ActiveDrain]) -> Result<Duration, NodeError> {
+    fn default_grace(self, drains: &[ActiveDrain]) -> Result<Duration, NodeError> {
         for drain in drains {
-            if let Some((_, view)) = self.service(&drain.service)?
+            if let Some((_, view)) = self.ops.service(&drain.service)?
                 && let Some((_, instance)) = view.instance(&drain.address)
                 && instance.is_dubbo()
             {
@@ -413,12 +423,12 @@ impl Ops {
     /// cluster, and the time of its newest registration. Drained and disabled instances are
     /// included.
     pub fn addresses_at(
-        &self,
+        self,
         service: &Authorized<ServiceKey>,
         ip: &str,
         port: u16,
     ) -> Result<Vec<(Address, HybridTime)>, NodeError> {
-        let Some((_, view)) = self.service(service)? else {
+        let Some((_, view)) = self.ops.service(service)? else {
             return Ok(Vec::new());
         };
 
@@ -440,13 +450,13 @@ impl Ops {
     /// Hides the instance through Raft, unless an earlier drain already covers its registration at
     /// `published`, and is the last change of the service.
     async fn begin_drain(
-        &self,
+        self,
         writer: &Writer,
         service: &Authorized<ServiceKey>,
         address: Address,
         published: HybridTime,
     ) -> Result<ActiveDrain, OpsError> {
-        let earlier_drain = self.service(service)?.and_then(|(_, view)| {
+        let earlier_drain = self.ops.service(service)?.and_then(|(_, view)| {
             let earlier = view.drained(&address)?;
             // A later change may have refilled an empty list, which subscribers had acknowledged
             // but ignored. Then only a new drain waits for the right list.
@@ -465,7 +475,7 @@ impl Ops {
             });
         }
 
-        let at = drain_time(self.connections.runtime().time(), published);
+        let at = drain_time(self.ops.connections.runtime().time(), published);
         writer.apply(proposal(service, &address, Some(at))).await?;
         Ok(ActiveDrain {
             service: service.clone(),
@@ -476,8 +486,8 @@ impl Ops {
     }
 
     /// Commits a drain again with a later time, so that only the acks of later lists confirm it.
-    async fn renew(&self, writer: &Writer, drain: &mut ActiveDrain) -> Result<(), OpsError> {
-        let now = self.connections.runtime().time();
+    async fn renew(self, writer: &Writer, drain: &mut ActiveDrain) -> Result<(), OpsError> {
+        let now = self.ops.connections.runtime().time();
         if !drain.is_maintenance {
             drain.at = drain_time(now, drain.at);
             writer
@@ -487,7 +497,7 @@ impl Ops {
         }
 
         // A maintenance that somebody has ended meanwhile must not begin again.
-        let Some(current) = self.unfiltered_views()?.maintenance_of(&drain.host()) else {
+        let Some(current) = self.ops.unfiltered_views()?.maintenance_of(&drain.host()) else {
             return Ok(());
         };
         drain.at = drain_time(now, current.at);
@@ -504,7 +514,7 @@ impl Ops {
     /// The time of the drained instance's newest registration, if that is after `at`. A drain as of
     /// `at` then no longer hides it. A maintenance hides all registrations, so it gives `None`.
     fn registered_after(
-        &self,
+        self,
         drain: &ActiveDrain,
         at: HybridTime,
     ) -> Result<Option<HybridTime>, NodeError> {
@@ -524,7 +534,7 @@ impl Ops {
     /// Waits for one drain after the other, at most until `deadline`. Returns the report of the
     /// first that is incomplete, or else that of the last.
     async fn wait_for_all(
-        &self,
+        self,
         writer: &Writer,
         drains: &mut [ActiveDrain],
         deadline: Instant,
@@ -535,14 +545,14 @@ impl Ops {
         };
         let mut views_at_start = Vec::new();
         for drain in &*drains {
-            views_at_start.push(self.service(&drain.service)?);
+            views_at_start.push(self.ops.service(&drain.service)?);
         }
 
         for (drain, at_start) in drains.iter_mut().zip(views_at_start) {
             // Nobody has watched this service during the waits for the others. Its subscribers may
             // have acknowledged an empty list meanwhile, and ignored it.
             if let Some((_, earlier)) = at_start
-                && let Some((_, current)) = self.service(&drain.service)?
+                && let Some((_, current)) = self.ops.service(&drain.service)?
                 && is_refilled(drain, &earlier, &current)
             {
                 self.renew(writer, drain).await?;
@@ -561,7 +571,7 @@ impl Ops {
     /// the report names who still may. If the instance is registered again meanwhile, it is drained
     /// again, and `drain` is updated.
     async fn wait_until_drained(
-        &self,
+        self,
         writer: &Writer,
         drain: &mut ActiveDrain,
         deadline: Instant,
@@ -576,7 +586,7 @@ impl Ops {
                 at: drain.at.0,
                 maintenance: drain.is_maintenance,
             };
-            let others = self.other_nodes();
+            let others = self.ops.other_nodes();
             let (own, answers) =
                 tokio::join!(self.local_drain_progress(drain), others.gather(request));
 
@@ -618,7 +628,7 @@ impl Ops {
 
     /// Builds the report of one round from the answers of this node and of the others.
     fn merge_drain_progress(
-        &self,
+        self,
         others: &OtherNodes,
         own: DrainAnswer,
         answers: NodeResponses<DrainAnswer>,
@@ -644,7 +654,7 @@ impl Ops {
             down_nodes,
             ..DrainReport::default()
         };
-        report.add_progress(&self.cluster().address, own);
+        report.add_progress(&self.ops.cluster().address, own);
         for (node, progress) in answers {
             report.add_progress(&node, progress);
         }
@@ -654,8 +664,8 @@ impl Ops {
     /// The addresses of the nodes that are down and were last heard within `FAILOVER_MILLIS`. A
     /// drain must wait for them, because their clients may still use an old list while they look
     /// for another node.
-    fn recently_down(&self) -> impl Iterator<Item = CompactString> {
-        let members = self.connections.runtime().members().into_iter();
+    fn recently_down(self) -> impl Iterator<Item = CompactString> {
+        let members = self.ops.connections.runtime().members().into_iter();
         let down = members.filter(|member| member.peer.state == MemberState::Down);
         down.filter(|member| member.heard.is_some_and(|ago| ago < FAILOVER_MILLIS))
             .map(|member| member.peer.address)
@@ -663,8 +673,8 @@ impl Ops {
 
     /// Reports which clients of this node may still use the drained instance. Returns as soon as
     /// none does or one ignores an empty list, and at the latest after [`ROUND`].
-    pub(super) fn local_drain_progress<'a>(
-        &'a self,
+    pub(super) fn local_drain_progress(
+        self,
         drain: &'a ActiveDrain,
     ) -> BoxFuture<'a, Result<DrainAnswer, NodeError>> {
         Box::pin(async move {
@@ -687,8 +697,8 @@ impl Ops {
     /// Counts the Nacos and xDS clients of this node that have not acknowledged a list without the
     /// instance. The answer is not `known` if this node has not applied the drain yet, or if the
     /// instance was registered again since.
-    fn drain_progress_now(&self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
-        let Some((service, view)) = self.service(&drain.service)? else {
+    fn drain_progress_now(self, drain: &ActiveDrain) -> Result<DrainAnswer, NodeError> {
+        let Some((service, view)) = self.ops.service(&drain.service)? else {
             return self.progress_without_mark(drain, &ServiceView::empty());
         };
         let Some(drained) = mark_of(&view, drain) else {
@@ -707,7 +717,7 @@ impl Ops {
 
         // Readers over HTTP and DNS acknowledge nothing. So `readers` is no count, but the time in
         // milliseconds for which they may still use an old list.
-        let now = self.connections.runtime().clock().tick();
+        let now = self.ops.connections.runtime().clock().tick();
         let mut progress = DrainAnswer {
             known: true,
             readers: drained.read_until.since(now),
@@ -719,6 +729,7 @@ impl Ops {
 
         // Clients over xDS.
         let xds_clients = self
+            .ops
             .connections
             .discovery_readers()
             .unacked(&service.key, revision_before_drain);
@@ -740,7 +751,7 @@ impl Ops {
                 waiting.ignores_empty_list = true;
             }
         }
-        self.for_each_unacked(
+        self.ops.for_each_unacked(
             &drain.service,
             revision_before_drain,
             &mut |subscription, millis| {
@@ -757,7 +768,7 @@ impl Ops {
     /// The answer for an instance that has no mark at this node. A drain is not known here then.
     /// But a maintenance marks only registered instances, and one that has left counts as drained.
     fn progress_without_mark(
-        &self,
+        self,
         drain: &ActiveDrain,
         view: &ServiceView,
     ) -> Result<DrainAnswer, NodeError> {
@@ -765,7 +776,7 @@ impl Ops {
             return Ok(DrainAnswer::default());
         }
 
-        let maintenance = self.unfiltered_views()?.maintenance_of(&drain.host());
+        let maintenance = self.ops.unfiltered_views()?.maintenance_of(&drain.host());
         Ok(DrainAnswer {
             known: maintenance.is_some_and(|maintenance| maintenance.at >= drain.at),
             ..DrainAnswer::default()

@@ -173,7 +173,8 @@ impl Ops {
                 let since = now.saturating_sub(query.within);
                 let namespace = filter.namespace.as_deref();
                 let (changes, has_more) =
-                    self.config_changes(principal, namespace, since, filter.limit);
+                    self.configs()
+                        .config_changes(principal, namespace, since, filter.limit);
                 config_changes = changes;
                 is_cut |= has_more;
             }
@@ -281,7 +282,7 @@ impl Ops {
         }
 
         let times = departures.iter().map(|departure| departure.wall).collect();
-        let evidence = self.change_evidence(principal, times).await;
+        let evidence = self.configs().change_evidence(principal, times).await;
         let suspects = evidence.suspects(departures.iter());
         suspects.into_iter().map(|suspect| suspect.change).collect()
     }

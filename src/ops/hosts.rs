@@ -7,26 +7,26 @@ use roster_auth::{Authorized, Principal};
 use roster_engine::{node::NodeError, registry::HostedService};
 use roster_model::{Address, HostKey, Maintenance, Millis, Requester, ServiceKey};
 
-use crate::{Ops, drain::drain_time};
+use crate::drain::{Drains, drain_time};
 
-impl Ops {
+impl Drains<'_> {
     /// The maintenance of a host, if it has one.
     pub fn maintenance(
-        &self,
+        self,
         host: &Authorized<HostKey>,
     ) -> Result<Option<Arc<Maintenance>>, NodeError> {
-        Ok(self.unfiltered_views()?.maintenance_of(host))
+        Ok(self.ops.unfiltered_views()?.maintenance_of(host))
     }
 
     /// A maintenance that begins now, and lasts `duration` milliseconds. The caller proposes it.
     pub fn new_maintenance(
-        &self,
+        self,
         host: &Authorized<HostKey>,
         by: Requester,
         reason: &str,
         duration: Millis,
     ) -> Result<Maintenance, NodeError> {
-        let runtime = self.connections.runtime();
+        let runtime = self.ops.connections.runtime();
         let since = runtime.clock().now().wall;
         let earlier_at = self.maintenance(host)?.map(|earlier| earlier.at);
 
@@ -42,7 +42,7 @@ impl Ops {
 
     /// The registered instances of a host, including disabled ones, sorted by service.
     pub fn instances_on(
-        &self,
+        self,
         host: &Authorized<HostKey>,
     ) -> Result<Vec<(ServiceKey, Address)>, NodeError> {
         let mut instances = Vec::new();
@@ -57,11 +57,11 @@ impl Ops {
     /// The services in the host's namespace that have instances on it, with `port` if it is given.
     /// Checks no permission.
     pub(crate) fn services_in(
-        &self,
+        self,
         host: &HostKey,
         port: Option<u16>,
     ) -> Result<Vec<HostedService>, NodeError> {
-        let mut services = self.unfiltered_views()?.services_on(&host.ip, port);
+        let mut services = self.ops.unfiltered_views()?.services_on(&host.ip, port);
         services.retain(|service| service.key.namespace == host.namespace);
         Ok(services)
     }
@@ -69,13 +69,13 @@ impl Ops {
     /// The services of all namespaces whose callers still get an instance with this IP address, and
     /// with `port` if it is given. Those that the principal may not read are left out.
     pub fn services_in_use(
-        &self,
+        self,
         principal: &Principal,
         ip: &str,
         port: Option<u16>,
     ) -> Result<Vec<Arc<ServiceKey>>, NodeError> {
         let mut in_use = Vec::new();
-        for service in self.unfiltered_views()?.services_on(ip, port) {
+        for service in self.ops.unfiltered_views()?.services_on(ip, port) {
             let is_enabled = service
                 .addresses
                 .iter()

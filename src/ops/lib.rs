@@ -1,5 +1,6 @@
 //! What operators ask, independent of any protocol. Start at [`Ops`], which has a method for each
-//! operation.
+//! operation. Those for drains, configs and losses have their own types: see [`Ops::drains`],
+//! [`Ops::configs`] and [`Ops::losses`].
 //!
 //! Follow one request: an operator wants to know which subscribers of `orders` have its newest
 //! list. The HTTP handler checks the operator's permission and calls [`Ops::push_status`] with the

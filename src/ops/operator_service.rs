@@ -153,7 +153,7 @@ impl Operator for OperatorService {
             is_maintenance: request.maintenance,
         };
 
-        let progress = self.0.local_drain_progress(&drain).await;
+        let progress = self.0.drains().local_drain_progress(&drain).await;
         progress.map(Response::new).map_err(unavailable)
     }
 
@@ -303,7 +303,7 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::ConfigListenersRequest>,
     ) -> Result<Response<proto::ConfigListenersAnswer>, Status> {
-        let listeners = self.0.local_listeners(request.into_inner());
+        let listeners = self.0.configs().local_listeners(request.into_inner());
         let total = listeners.len();
         let listeners = take_what_fits(listeners.into_iter(), prost::Message::encoded_len);
         Ok(Response::new(proto::ConfigListenersAnswer {
@@ -317,7 +317,10 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::DepartedListenersRequest>,
     ) -> Result<Response<proto::DepartedListenersAnswer>, Status> {
-        let listeners = self.0.local_departed_listeners(request.get_ref().since);
+        let listeners = self
+            .0
+            .configs()
+            .local_departed_listeners(request.get_ref().since);
         Ok(Response::new(proto::DepartedListenersAnswer {
             listeners: take_what_fits(listeners.into_iter().rev(), prost::Message::encoded_len),
         }))

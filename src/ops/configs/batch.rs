@@ -18,7 +18,7 @@ use roster_model::{
 use roster_runtime::connection::{BudgetError, RequestMemory};
 use thiserror::Error;
 
-use crate::{Ops, plan::Change};
+use crate::{configs::ConfigOps, plan::Change};
 
 /// In place of the name of a gray release, this selects the config itself.
 const NO_GRAY: &str = "";
@@ -131,12 +131,12 @@ pub(crate) fn bytes_in_batch(config: &Config) -> usize {
     roster_wire::raft::encode(config).len() + size_of::<Config>() + size_of::<Proposal>()
 }
 
-impl Ops {
+impl ConfigOps<'_> {
     /// Publishes configs in a namespace, after checking permissions and limits for all of them.
     /// `policy` decides about configs that exist already. The namespace must exist. The import is
     /// not atomic: after a partial failure, the configs so far stay.
     pub async fn import_configs(
-        &self,
+        self,
         sender: &BatchSender,
         namespace: &str,
         configs: Vec<Config>,
@@ -152,7 +152,7 @@ impl Ops {
     /// Makes all checks of an import, and decides about each config. Writes nothing.
     /// If `namespace` is given, somebody must have created it, as Nacos demands.
     pub async fn prepare_import(
-        &self,
+        self,
         sender: &BatchSender,
         namespace: Option<&str>,
         configs: Vec<Config>,
@@ -160,11 +160,11 @@ impl Ops {
     ) -> Result<(Change, ImportReport), BatchError> {
         Self::authorize_distinct(sender.writer.principal(), &configs)?;
 
-        self.group.catch_up().await?;
+        self.ops.group.catch_up().await?;
         if let Some(namespace) = namespace {
             self.require_namespace(namespace)?;
         }
-        let stored = self.all_configs()?;
+        let stored = self.ops.all_configs()?;
 
         // Decide about all configs before the first is written.
         let mut report = ImportReport::default();
@@ -206,9 +206,9 @@ impl Ops {
         Ok((change, report))
     }
 
-    /// Makes the proposals of [`Ops::prepare_import`], and completes its report.
+    /// Makes the proposals of [`ConfigOps::prepare_import`], and completes its report.
     pub async fn apply_import(
-        &self,
+        self,
         sender: &BatchSender,
         proposals: Vec<Proposal>,
         mut report: ImportReport,
@@ -237,9 +237,9 @@ impl Ops {
 
     /// Fails if one of the `writes` would be refused, so that an import does not stop after a part
     /// of them.
-    fn check_writes(&self, stored: &Configs, writes: &[Config]) -> Result<(), BatchError> {
+    fn check_writes(self, stored: &Configs, writes: &[Config]) -> Result<(), BatchError> {
         let invalid = |error: ConfigError| BatchError::Invalid(error.to_string());
-        let state = self.group.state()?;
+        let state = self.ops.group.state()?;
         for config in writes {
             let releases = stored
                 .get(&config.key, NO_GRAY)
@@ -255,8 +255,8 @@ impl Ops {
     }
 
     /// Fails unless the namespace is the default one, or was created.
-    fn require_namespace(&self, namespace: &str) -> Result<(), BatchError> {
-        if namespace == DEFAULT_NAMESPACE || self.has_namespace(namespace)? {
+    fn require_namespace(self, namespace: &str) -> Result<(), BatchError> {
+        if namespace == DEFAULT_NAMESPACE || self.ops.has_namespace(namespace)? {
             Ok(())
         } else {
             Err(BatchError::NoNamespace(namespace.into()))
@@ -268,25 +268,25 @@ impl Ops {
     /// means that of the source. The copies are written as an import with `policy`. Fails without a
     /// change if a source does not exist, or if the sender may not read it.
     pub async fn clone_configs(
-        &self,
+        self,
         sender: &BatchSender,
         namespace: &str,
         wanted: Vec<(u64, CompactString, CompactString)>,
         policy: ConflictPolicy,
     ) -> Result<ImportReport, BatchError> {
-        self.group.catch_up().await?;
+        self.ops.group.catch_up().await?;
         let copies = self.copies_of(sender, namespace, wanted)?;
         self.import_configs(sender, namespace, copies, policy).await
     }
 
-    /// The configs that [`Ops::clone_configs`] would import.
+    /// The configs that [`ConfigOps::clone_configs`] would import.
     pub fn copies_of(
-        &self,
+        self,
         sender: &BatchSender,
         namespace: &str,
         wanted: Vec<(u64, CompactString, CompactString)>,
     ) -> Result<Vec<Config>, BatchError> {
-        let stored = self.all_configs()?;
+        let stored = self.ops.all_configs()?;
         let principal = sender.writer.principal();
         let mut copies = Vec::new();
         for (serial, group, id) in wanted {
@@ -332,13 +332,13 @@ impl Ops {
     /// outside `namespace`. Removes nothing if the sender lacks the permission for one of the
     /// configs. The removal is not atomic: a failure of Raft can interrupt it.
     pub async fn remove_configs(
-        &self,
+        self,
         sender: &BatchSender,
         namespace: Option<&str>,
         serials: &[u64],
     ) -> Result<(), BatchError> {
-        self.group.catch_up().await?;
-        let stored = self.all_configs()?;
+        self.ops.group.catch_up().await?;
+        let stored = self.ops.all_configs()?;
 
         let mut operations = Vec::new();
         for serial in serials {

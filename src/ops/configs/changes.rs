@@ -18,7 +18,7 @@ use roster_schema::{ChangeAuthor, ConfigReference, ConfigRollback, ConfigVersion
 use roster_wire::proto::operator::{DepartedListener, DepartedListenersRequest};
 
 use crate::{
-    Ops,
+    configs::ConfigOps,
     losses::{BURST, Departure},
 };
 
@@ -280,18 +280,18 @@ fn may_read(principal: &Principal, key: &ConfigKey) -> bool {
     principal.filter(OperationId::GetConfig, key).is_some()
 }
 
-impl Ops {
+impl ConfigOps<'_> {
     /// The newest `limit` changes from `since` on that the principal may read, in one namespace or
     /// in all, the newest first. Also returns whether there may be more.
     pub(crate) fn config_changes(
-        &self,
+        self,
         principal: &Principal,
         namespace: Option<&str>,
         since: Millis,
         limit: usize,
     ) -> (Vec<ConfigChange>, bool) {
         // A node that refuses to read its persistent data can still explain instances.
-        let Ok(configs) = self.all_configs() else {
+        let Ok(configs) = self.ops.all_configs() else {
             return (Vec::new(), true);
         };
 
@@ -310,12 +310,12 @@ impl Ops {
     /// Collects the evidence about instances that departed at these times. The other nodes are
     /// asked only if a config was changed shortly before one of them.
     pub(crate) async fn change_evidence(
-        &self,
+        self,
         principal: &Principal,
         mut times: Vec<Millis>,
     ) -> ChangeEvidence {
         times.sort_unstable();
-        let (Some(first), Ok(configs)) = (times.first(), self.all_configs()) else {
+        let (Some(first), Ok(configs)) = (times.first(), self.ops.all_configs()) else {
             return ChangeEvidence::default();
         };
 
@@ -328,7 +328,7 @@ impl Ops {
             return ChangeEvidence::default();
         }
 
-        let others = self.other_nodes();
+        let others = self.ops.other_nodes();
         let request = DepartedListenersRequest { since };
         let responses = others
             .gather_with(request, |answer| Some(answer.listeners))
@@ -338,19 +338,20 @@ impl Ops {
             .split();
 
         let reader = principal.clone();
-        self.work_on_configs(principal, move || {
-            ChangeEvidence::new(&configs, &reader, listeners)
-        })
-        .await
-        .unwrap_or_default()
+        self.ops
+            .work_on_configs(principal, move || {
+                ChangeEvidence::new(&configs, &reader, listeners)
+            })
+            .await
+            .unwrap_or_default()
     }
 
     /// The listeners that left this node soon after a change, from `since` on, the oldest first.
-    pub(crate) fn local_departed_listeners(&self, since: Millis) -> Vec<DepartedListener> {
-        let now = self.connections.runtime().clock().now();
+    pub(crate) fn local_departed_listeners(self, since: Millis) -> Vec<DepartedListener> {
+        let now = self.ops.connections.runtime().clock().now();
 
         let mut listeners = Vec::new();
-        for (left, listener) in self.connections.listeners().departed(now.tick) {
+        for (left, listener) in self.ops.connections.listeners().departed(now.tick) {
             let at = now.wall_time_of(left);
             if at >= since {
                 listeners.push(DepartedListener {

@@ -9,7 +9,7 @@ use roster_model::{ConfigKey, Recipient};
 use roster_schema::{ConfigListenerEntry, ConfigListenerList};
 use roster_wire::proto::operator::{ConfigListener, ConfigListenersRequest};
 
-use crate::{Gathered, Ops};
+use crate::{Gathered, configs::ConfigOps};
 
 /// The name of the config that a listener listens to. It is not validated.
 fn key_of(listener: &ConfigListener) -> ConfigKey {
@@ -93,11 +93,11 @@ fn client_identity(listener: &ConfigListener) -> [String; 4] {
     .map(String::clone)
 }
 
-impl Ops {
+impl ConfigOps<'_> {
     /// Gathers the listeners of a config from all nodes, each with the version that this node would
     /// serve it, and whether it has that content. Listeners that lack it come first.
     pub async fn config_listeners(
-        &self,
+        self,
         key: &Authorized<ConfigKey>,
     ) -> Result<ConfigListenerList, NodeError> {
         let request = ConfigListenersRequest {
@@ -108,7 +108,7 @@ impl Ops {
         };
         let gathered = self.gather_listeners(request).await;
 
-        let configs = self.all_configs()?;
+        let configs = self.ops.all_configs()?;
         let mut listeners = Vec::new();
         for (node, listener) in without_superseded_polls(gathered.entries) {
             // Each listener is compared with the release that it should get, which may be gray.
@@ -149,7 +149,7 @@ impl Ops {
     /// Gathers from all nodes which configs the clients at an IP address listen to, as far as the
     /// principal may read these. Nodes that do not respond are silently left out.
     pub async fn listened_configs(
-        &self,
+        self,
         principal: &Principal,
         address: String,
     ) -> Vec<ConfigListener> {
@@ -170,8 +170,8 @@ impl Ops {
 
     /// Collects the matching config listeners from all nodes. A node whose answer was truncated
     /// counts as silent.
-    async fn gather_listeners(&self, request: ConfigListenersRequest) -> Gathered<ConfigListener> {
-        let others = self.other_nodes();
+    async fn gather_listeners(self, request: ConfigListenersRequest) -> Gathered<ConfigListener> {
+        let others = self.ops.other_nodes();
         let responses = others
             .gather_with(request.clone(), |answer| {
                 if answer.cut {
@@ -186,9 +186,9 @@ impl Ops {
 
     /// This node's config listeners: those at the request's client address if it has one, otherwise
     /// those of its config.
-    pub(crate) fn local_listeners(&self, request: ConfigListenersRequest) -> Vec<ConfigListener> {
-        let table = self.connections.listeners();
-        let now = self.connections.runtime().clock().tick();
+    pub(crate) fn local_listeners(self, request: ConfigListenersRequest) -> Vec<ConfigListener> {
+        let table = self.ops.connections.listeners();
+        let now = self.ops.connections.runtime().clock().tick();
 
         let listeners = if let Some(address) = request.address {
             table.at_address(now, &address)

@@ -17,12 +17,11 @@ pub mod syntax;
 
 use std::cmp::Reverse;
 
-use roster_auth::{Authorized, Principal};
+use roster_auth::Authorized;
 use roster_engine::node::NodeError;
 use roster_model::{ChangedBy, Config, ConfigKey, Recipient, VersionEnd};
-use roster_runtime::FairQueue;
 
-use crate::{Ops, OpsError, blocking::run_blocking};
+use crate::Ops;
 
 /// What a change did to a config (Nacos `opType`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,60 +48,74 @@ pub struct ConfigHistoryEntry {
     pub config: Config,
 }
 
+/// The operations on configs.
+#[derive(Clone, Copy)]
+pub struct ConfigOps<'a> {
+    pub(crate) ops: &'a Ops,
+}
+
 impl Ops {
+    /// The operations on configs.
+    pub fn configs(&self) -> ConfigOps<'_> {
+        ConfigOps { ops: self }
+    }
+}
+
+impl ConfigOps<'_> {
     /// The current version of a config, or of its gray release `gray` unless that is empty. `None`
     /// if it does not exist. Fails while this node may lack committed data.
     pub fn config(
-        &self,
+        self,
         key: &Authorized<ConfigKey>,
         gray: &str,
     ) -> Result<Option<Config>, NodeError> {
-        Ok(self.all_configs()?.get(key, gray).cloned())
+        Ok(self.ops.all_configs()?.get(key, gray).cloned())
     }
 
     /// Returns the version of a config that this client is served: a gray release for it, or the
     /// normal content. With a `tag`, only a gray release is returned.
     pub fn query_config(
-        &self,
+        self,
         key: &Authorized<ConfigKey>,
         client: &Recipient,
         tag: &str,
     ) -> Result<Option<Config>, NodeError> {
-        Ok(self.all_configs()?.query(key, client, tag))
+        Ok(self.ops.all_configs()?.query(key, client, tag))
     }
 
     /// Whether the content that this client is served now, which may be a gray release, differs
     /// from the content with this MD5. A long poll uses this to find the configs that have changed.
     pub fn is_outdated(
-        &self,
+        self,
         key: &Authorized<ConfigKey>,
         client: &Recipient,
         md5: &str,
     ) -> Result<bool, NodeError> {
-        self.reader(key).is_config_outdated(key, client, md5)
+        self.ops.reader(key).is_config_outdated(key, client, md5)
     }
 
     /// Whether a config exists, has a gray release, or has former versions. What was last applied
     /// to it counts as one, because that outlasts the history.
-    pub fn has_versions(&self, key: &Authorized<ConfigKey>) -> Result<bool, NodeError> {
-        let configs = self.all_configs()?;
+    pub fn has_versions(self, key: &Authorized<ConfigKey>) -> Result<bool, NodeError> {
+        let configs = self.ops.all_configs()?;
         Ok(configs.get(key, "").is_some()
             || configs.last_applied(key).is_some()
             || !configs.versions(key).is_empty())
     }
 
     /// How many configs a namespace has.
-    pub fn count_configs(&self, namespace: &str) -> Result<usize, NodeError> {
-        Ok(self.all_configs()?.count(namespace))
+    pub fn count_configs(self, namespace: &str) -> Result<usize, NodeError> {
+        Ok(self.ops.all_configs()?.count(namespace))
     }
 
     /// All versions of a config and of its gray releases, the newest first. Each comes with the
     /// change that replaced or removed it, or with `None` if it is current.
     pub fn versions(
-        &self,
+        self,
         key: &Authorized<ConfigKey>,
     ) -> Result<Vec<(Config, Option<VersionEnd>)>, NodeError> {
         Ok(self
+            .ops
             .all_configs()?
             .versions(key)
             .into_iter()
@@ -112,7 +125,7 @@ impl Ops {
 
     /// The changes of a config and of its gray releases, the newest first.
     pub fn config_history(
-        &self,
+        self,
         key: &Authorized<ConfigKey>,
     ) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
         // A version yields up to two entries: the update or deletion that ended it, and the insert
@@ -148,39 +161,4 @@ impl Ops {
         history.sort_by_key(|entry| Reverse(entry.revision));
         Ok(history)
     }
-
-    /// Runs CPU-heavy `work`, such as a search or an export of configs, on a blocking thread, one
-    /// job at a time. `principal` only serves to queue callers fairly: no permission is checked.
-    /// Fails if `work` panics.
-    pub async fn work_on_configs<T: Send + 'static>(
-        &self,
-        principal: &Principal,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, OpsError> {
-        run_in_turn(&self.config_work, principal, work).await
-    }
-
-    /// Like [`Self::work_on_configs`], for `work` that each write needs, such as a syntax check. It
-    /// has a queue of its own, so that no write waits behind a diff or a search.
-    pub async fn check_write<T: Send + 'static>(
-        &self,
-        principal: &Principal,
-        work: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, OpsError> {
-        run_in_turn(&self.write_checks, principal, work).await
-    }
-}
-
-async fn run_in_turn<T: Send + 'static>(
-    queue: &FairQueue,
-    principal: &Principal,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, OpsError> {
-    let turn = queue.turn(principal.quota_key()).await;
-    // The turn lasts as long as the work, also if its caller hangs up.
-    let job = run_blocking(move || {
-        let _turn = turn;
-        work()
-    });
-    job.await.map_err(|_| OpsError::Search)
 }

@@ -5,13 +5,13 @@ use roster_engine::{acl::OperationId, configs::Configs};
 use roster_model::{Audience, Config, ConfigKey};
 
 use super::merge::merge;
-use crate::{Ops, OpsError};
+use crate::{OpsError, configs::ConfigOps};
 
-impl Ops {
+impl ConfigOps<'_> {
     /// Whether the config has changed during the gray release `gray`, in a way that the content of
     /// the release lacks. `current` is the version that a promotion would replace.
     pub async fn is_undone_by_promotion(
-        &self,
+        self,
         principal: &Principal,
         key: &Authorized<ConfigKey>,
         current: &Config,
@@ -23,7 +23,7 @@ impl Ops {
         }
 
         // A release may have been edited since it began, from the config as it was then.
-        let configs = self.all_configs()?;
+        let configs = self.ops.all_configs()?;
         let mut bases = Vec::new();
         for revision in [gray.serial, gray.revision] {
             match version_at(&configs, key, revision) {
@@ -46,13 +46,14 @@ impl Ops {
         // The release has a change already if merging that into it adds nothing.
         let current = current.content.clone();
         let gray = gray.content.clone();
-        self.work_on_configs(principal, move || {
-            let (current, gray) = (current.text(), gray.text());
-            bases
-                .iter()
-                .any(|base| merge(&base.text(), &gray, &current).as_ref() != Some(&gray))
-        })
-        .await
+        self.ops
+            .work_on_configs(principal, move || {
+                let (current, gray) = (current.text(), gray.text());
+                bases
+                    .iter()
+                    .any(|base| merge(&base.text(), &gray, &current).as_ref() != Some(&gray))
+            })
+            .await
     }
 }
 

@@ -8,7 +8,7 @@ use roster_engine::{acl::OperationId, configs::Configs};
 use roster_model::{Config, ConfigKey, ParamError, matches_pattern};
 use roster_schema::{AppliedConfigEntry, AppliedConfigList, ConfigReference, ConfigVersion};
 
-use crate::{Ops, OpsError};
+use crate::{OpsError, configs::ConfigOps};
 
 /// Which configs of a namespace to find. An empty field matches all. In names, tags and contents
 /// `*` stands for any text.
@@ -106,87 +106,90 @@ fn is_empty_or_any(list: &str, test: impl Fn(&str) -> bool) -> bool {
     list.is_empty() || list.split(',').map(str::trim).any(test)
 }
 
-impl Ops {
+impl ConfigOps<'_> {
     /// Searches the configs that the principal may read. Returns the number of all matches, and
     /// those whose index is in the range `page`, sorted by namespace, group and `dataId`.
     pub async fn find_configs(
-        &self,
+        self,
         principal: &Principal,
         filter: ConfigFilter,
         page: Range<usize>,
     ) -> Result<(usize, Vec<Config>), OpsError> {
-        let configs = self.all_configs()?;
+        let configs = self.ops.all_configs()?;
         let reader = principal.clone();
-        self.work_on_configs(principal, move || {
-            let matches = Vec::from_iter(filter.select(&configs, &reader));
-            let total = matches.len();
-            let on_page = matches.into_iter().take(page.end).skip(page.start);
-            (total, on_page.cloned().collect())
-        })
-        .await
+        self.ops
+            .work_on_configs(principal, move || {
+                let matches = Vec::from_iter(filter.select(&configs, &reader));
+                let total = matches.len();
+                let on_page = matches.into_iter().take(page.end).skip(page.start);
+                (total, on_page.cloned().collect())
+            })
+            .await
     }
 
-    /// Like [`Ops::find_configs`], but stops after `limit` matches, and describes each with the
+    /// Like [`ConfigOps::find_configs`], but stops after `limit` matches, and describes each with the
     /// names of its running gray releases. If there are more, it also returns the
     /// [`ConfigFilter::after`] that finds them.
     pub async fn list_configs(
-        &self,
+        self,
         principal: &Principal,
         filter: ConfigFilter,
         limit: usize,
     ) -> Result<(Vec<ConfigVersion>, Option<ConfigKey>), OpsError> {
-        let configs = self.all_configs()?;
+        let configs = self.ops.all_configs()?;
         let reader = principal.clone();
-        self.work_on_configs(principal, move || {
-            let mut matches = filter.select(&configs, &reader).fuse();
-            let mut versions = Vec::new();
-            let mut last = None;
-            for config in matches.by_ref().take(limit) {
-                versions.push(ConfigVersion {
-                    gray_releases: configs.gray_names(&config.key),
-                    ..ConfigVersion::from(config)
-                });
-                last = Some(&config.key);
-            }
+        self.ops
+            .work_on_configs(principal, move || {
+                let mut matches = filter.select(&configs, &reader).fuse();
+                let mut versions = Vec::new();
+                let mut last = None;
+                for config in matches.by_ref().take(limit) {
+                    versions.push(ConfigVersion {
+                        gray_releases: configs.gray_names(&config.key),
+                        ..ConfigVersion::from(config)
+                    });
+                    last = Some(&config.key);
+                }
 
-            let has_more = matches.next().is_some();
-            (versions, last.filter(|_| has_more).cloned())
-        })
-        .await
+                let has_more = matches.next().is_some();
+                (versions, last.filter(|_| has_more).cloned())
+            })
+            .await
     }
 
     /// What was last applied to the configs of a namespace that the principal may read.
     pub async fn applied_configs(
-        &self,
+        self,
         principal: &Principal,
         namespace: CompactString,
     ) -> Result<AppliedConfigList, OpsError> {
-        let configs = self.all_configs()?;
+        let configs = self.ops.all_configs()?;
         let reader = principal.clone();
-        self.work_on_configs(principal, move || {
-            let mut list = AppliedConfigList::default();
-            for applied in configs.applied_in(&namespace) {
-                if reader
-                    .filter(OperationId::GetConfig, &applied.key)
-                    .is_none()
-                {
-                    continue;
-                }
+        self.ops
+            .work_on_configs(principal, move || {
+                let mut list = AppliedConfigList::default();
+                for applied in configs.applied_in(&namespace) {
+                    if reader
+                        .filter(OperationId::GetConfig, &applied.key)
+                        .is_none()
+                    {
+                        continue;
+                    }
 
-                // Somebody may have created the config again after its removal.
-                let removal = match configs.get(&applied.key, "") {
-                    Some(_) => None,
-                    None => applied.removal.as_ref(),
-                };
-                list.configs.push(AppliedConfigEntry {
-                    config: ConfigReference::from(&applied.key),
-                    md5: applied.md5.clone(),
-                    removed_at: removal.map(|removal| removal.at),
-                    removed_by: removal.map(|removal| removal.author.clone()),
-                });
-            }
-            list
-        })
-        .await
+                    // Somebody may have created the config again after its removal.
+                    let removal = match configs.get(&applied.key, "") {
+                        Some(_) => None,
+                        None => applied.removal.as_ref(),
+                    };
+                    list.configs.push(AppliedConfigEntry {
+                        config: ConfigReference::from(&applied.key),
+                        md5: applied.md5.clone(),
+                        removed_at: removal.map(|removal| removal.at),
+                        removed_by: removal.map(|removal| removal.author.clone()),
+                    });
+                }
+                list
+            })
+            .await
     }
 }

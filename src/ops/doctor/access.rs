@@ -1,6 +1,6 @@
 //! The diagnostics for clients that have lost their access, or are about to.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use roster_model::{Language, ServiceKey, moment, phrase};
 use roster_schema::FindingKind;
@@ -41,8 +41,8 @@ impl Ops {
 
     /// Checks for instances that are missing because their password or a permission has ended.
     /// Unlike other outages, these count without subscribers, who may have been cut off too.
-    pub(super) async fn check_lost_access(&self, language: Language) -> Option<Finding> {
-        let losses = self.access_losses().await?;
+    pub(super) async fn check_lost_access(self: &Arc<Self>, language: Language) -> Option<Finding> {
+        let losses = self.losses().access_losses().await?;
         let (instances, services) = (losses.instances, losses.services);
         let ServiceKey {
             namespace,

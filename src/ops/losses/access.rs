@@ -7,8 +7,7 @@ use std::sync::Arc;
 
 use roster_model::{Cause, CloseReason, ServiceKey};
 
-use super::{Departure, LossTracker};
-use crate::Ops;
+use super::{Departure, LossTracker, Losses};
 
 /// What all services together have lost by the end of passwords or permissions.
 #[derive(Debug, PartialEq)]
@@ -60,11 +59,11 @@ impl AccessLosses {
     }
 }
 
-impl Ops {
+impl Losses<'_> {
     /// The recent losses by the end of passwords or permissions, on all nodes. `None` if there are
     /// none, or if the flight recorder is off.
-    pub(crate) async fn access_losses(&self) -> Option<AccessLosses> {
-        let recorder = self.recorder.as_ref()?;
+    pub(crate) async fn access_losses(self) -> Option<AccessLosses> {
+        let recorder = self.ops.recorder.as_ref()?;
         let losses = recorder.with_losses(|tracker, _| AccessLosses::of(tracker));
         losses.await.ok()?
     }

@@ -368,20 +368,33 @@ fn readable_losses(
         .collect()
 }
 
+/// The reports of services that have lost instances.
+#[derive(Clone, Copy)]
+pub struct Losses<'a> {
+    pub(crate) ops: &'a Arc<Ops>,
+}
+
 impl Ops {
+    /// The reports of services that have lost instances.
+    pub fn losses(self: &Arc<Self>) -> Losses<'_> {
+        Losses { ops: self }
+    }
+}
+
+impl<'a> Losses<'a> {
     /// Reports which of the services that the principal may read have lost instances, grouped by
     /// cause and with their callers on all nodes. Old losses count only while the service has
     /// subscribers. With a `namespace`, the other losses are only counted. Fails if the flight
     /// recorder is off.
-    pub fn losses<'a>(
-        self: &'a Arc<Self>,
+    pub fn report(
+        self,
         principal: &'a Principal,
         namespace: Option<&'a str>,
         language: Language,
     ) -> BoxFuture<'a, Result<IncidentList, OpsError>> {
         Box::pin(async move {
-            let views = self.unfiltered_views()?;
-            let recorder = self.recorder.as_ref().ok_or(OpsError::RecorderOff)?;
+            let views = self.ops.unfiltered_views()?;
+            let recorder = self.ops.recorder.as_ref().ok_or(OpsError::RecorderOff)?;
             let reader = principal.clone();
             let mut losses = recorder
                 .with_losses(move |tracker, views| readable_losses(tracker, views, &reader))
@@ -405,8 +418,8 @@ impl Ops {
                 .map(|departure| departure.wall)
                 .collect();
             let (dependencies, evidence) = tokio::join!(
-                self.gather_dependencies(principal, keys, with_callees),
-                self.change_evidence(principal, times),
+                self.ops.gather_dependencies(principal, keys, with_callees),
+                self.ops.configs().change_evidence(principal, times),
             );
             let (dependencies, missing) = dependencies?;
             for (entry, dependencies) in losses.iter_mut().zip(dependencies) {
@@ -430,7 +443,7 @@ impl Ops {
             }
 
             let reporter = IncidentReporter {
-                now: self.connections.runtime().clock().now().wall,
+                now: self.ops.connections.runtime().clock().now().wall,
                 names: self.node_names(language),
                 evidence,
             };
@@ -452,11 +465,11 @@ impl Ops {
     /// The lost instances of a service that have ended, each with the reason in words. Those that
     /// are merely unhealthy are left out. Empty if the flight recorder is off.
     pub async fn lost_instances(
-        &self,
+        self,
         service: &Authorized<ServiceKey>,
         language: Language,
     ) -> Result<Vec<(Departure, String)>, OpsError> {
-        let Some(recorder) = &self.recorder else {
+        let Some(recorder) = &self.ops.recorder else {
             return Ok(Vec::new());
         };
         let service = ServiceKey::clone(service);
@@ -477,8 +490,8 @@ impl Ops {
 
     /// An empty timeline that knows the nodes' addresses and the language, which it needs to put
     /// causes into words.
-    fn node_names(&self, language: Language) -> Timeline {
-        let cluster = self.cluster();
+    fn node_names(self, language: Language) -> Timeline {
+        let cluster = self.ops.cluster();
         let peers = cluster
             .peers
             .iter()

@@ -15,8 +15,7 @@ use roster_runtime::metrics::{GaugeText, names};
 use strum::VariantArray;
 
 use crate::{
-    Ops,
-    losses::{Loss, LossTracker},
+    losses::{Loss, LossTracker, Losses},
     named_metrics::NameFilter,
 };
 
@@ -187,25 +186,26 @@ fn is_lost_with_node(tracker: &LossTracker, service: &ServiceKey) -> bool {
         .any(|cause| matches!(cause.original(), Cause::LeaseOver(_)))
 }
 
-impl Ops {
+impl Losses<'_> {
     /// Samples the current losses for the metrics. Does nothing if the flight recorder is off.
     ///
     /// A scrape only reads the last sample. It needs no login, so it must cost little, and it must
     /// not wait for the disk of the recorder.
-    pub(crate) async fn sample_losses(self: &Arc<Self>) {
-        let Some(recorder) = &self.recorder else {
+    pub(crate) async fn sample_losses(self) {
+        let Some(recorder) = &self.ops.recorder else {
             return;
         };
 
-        let ops = self.clone();
-        let sample = recorder.with_losses(move |tracker, views| ops.loss_series(tracker, views));
+        let ops = self.ops.clone();
+        let sample =
+            recorder.with_losses(move |tracker, views| ops.losses().loss_series(tracker, views));
         // After a failure the last sample stays, because an empty one would end all alerts.
         if let Ok(series) = sample.await {
-            *self.sampled_losses.lock() = Arc::new(series);
+            *self.ops.sampled_losses.lock() = Arc::new(series);
         }
     }
 
-    fn loss_series(&self, tracker: &LossTracker, views: &Views) -> LossSeries {
+    fn loss_series(self, tracker: &LossTracker, views: &Views) -> LossSeries {
         let mut losses = Vec::new();
         for loss in tracker.current(views) {
             let kind = LossKind {
@@ -219,12 +219,12 @@ impl Ops {
         LossSeries::new(losses)
     }
 
-    fn find_callers(&self, loss: &Loss, tracker: &LossTracker, views: &Views) -> Subscribed {
+    fn find_callers(self, loss: &Loss, tracker: &LossTracker, views: &Views) -> Subscribed {
         let has_callers = loss.former_callers > 0
             || views
                 .find(&loss.service)
                 .is_some_and(|service| service.callers() > 0)
-            || self.has_other_readers(views, &loss.service);
+            || self.ops.has_other_readers(views, &loss.service);
 
         if has_callers {
             Subscribed::True

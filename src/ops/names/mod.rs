@@ -143,7 +143,9 @@ impl Ops {
             && let Some(ip) = &request.ip
         {
             let port = u16::try_from(request.port).ok().filter(|port| *port != 0);
-            let services = self.services_in(&HostKey::new(namespace, ip), port)?;
+            let services = self
+                .drains()
+                .services_in(&HostKey::new(namespace, ip), port)?;
             return Ok(!services.is_empty());
         }
         if request.service.is_empty() {

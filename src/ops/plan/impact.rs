@@ -197,7 +197,7 @@ impl Assessment<'_> {
                 let key = self
                     .principal
                     .authorize(OperationId::ListConfigListeners, change.key.clone())?;
-                questions.push(async move { ops.config_listeners(&key).await });
+                questions.push(async move { ops.configs().config_listeners(&key).await });
             }
             let answers = try_join_all(questions).await?;
 

@@ -78,7 +78,7 @@ impl Ops {
     /// Records this node's instances, connections and push latency for the cluster's trend, and
     /// updates the metrics of losses and failovers. The server calls it every `SAMPLE_INTERVAL`.
     pub async fn sample(self: &Arc<Self>) {
-        self.sample_losses().await;
+        self.losses().sample_losses().await;
         self.publish_failovers();
         self.take_sample();
     }

@@ -341,7 +341,7 @@ fn entry(call: &NacosCall<'_>, id: &str, name: &str, description: Option<&str>, 
         "namespaceDesc": description,
         "quota": 200,
         "configCount": call.api
-            .count_configs(if is_default(id) { DEFAULT_NAMESPACE } else { id })
+            .configs().count_configs(if is_default(id) { DEFAULT_NAMESPACE } else { id })
             .unwrap_or_default(),
         "type": kind,
     })

@@ -204,7 +204,10 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     Ok(NextStep::wait(async move {
         let scope = read::scope(&filter);
         let expected_count = filter.serials.len().max(1);
-        let (_, configs) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
+        let (_, configs) = api
+            .configs()
+            .find_configs(&principal, filter, 0..usize::MAX)
+            .await?;
 
         // Only a caller who may read all that it asked for is told that something is not there.
         // Others are refused, whether it exists or not.
@@ -282,6 +285,7 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         }
 
         let imported = api
+            .configs()
             .import_configs(&sender, &namespace, archive.configs, policy)
             .await;
         import_response(imported, &archive.unrecognized, "import success", version)
@@ -307,7 +311,10 @@ fn clone(call: &NacosCall<'_>, namespace: &str) -> Result<NextStep, NacosError> 
         NacosError::validation("the body must be a list of configs, each with its id")
     })?;
     Ok(NextStep::wait(async move {
-        let imported = api.clone_configs(&sender, &namespace, wanted, policy).await;
+        let imported = api
+            .configs()
+            .clone_configs(&sender, &namespace, wanted, policy)
+            .await;
         import_response(imported, &[], "Clone Completed Successfully", version)
     }))
 }
@@ -344,7 +351,8 @@ pub(super) fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let version = call.version;
     call.required_spring_param(IDS.name, "List")?;
     Ok(NextStep::wait(async move {
-        api.remove_configs(&sender, namespace.as_deref(), &serials)
+        api.configs()
+            .remove_configs(&sender, namespace.as_deref(), &serials)
             .await?;
         Ok(if version == V1 {
             NacosAnswer::bare(&rest(&true.into()))

@@ -44,6 +44,7 @@ pub(super) const OF_CONFIG: Operation = Operation::new(OperationId::ListConfigLi
         // An address has one entry. The clients that are behind come last here, so that one of them
         // is shown.
         let all = api
+            .configs()
             .config_listeners(&key)
             .await?
             .listeners
@@ -76,7 +77,7 @@ fn at_address(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let principal = call.context.defer_authorization();
     Ok(NextStep::wait(async move {
         let mut md5_by_config = BTreeMap::new();
-        for listener in api.listened_configs(&principal, address).await {
+        for listener in api.configs().listened_configs(&principal, address).await {
             if is_everywhere || listener.namespace == namespace {
                 md5_by_config.insert(group_key(&listener, version), listener.md5);
             }
@@ -218,7 +219,10 @@ async fn wait_for_changes(
         let mut changed = String::new();
         for config in read_listening(listening, principal) {
             watch.add(ConfigKey::clone(&config.key));
-            if api.is_outdated(&config.key, recipient, &config.md5)? {
+            if api
+                .configs()
+                .is_outdated(&config.key, recipient, &config.md5)?
+            {
                 changed.push_str(&config.response_entry());
             }
         }

@@ -163,7 +163,10 @@ pub(super) const NAMES: Operation =
 /// Authorizes and reads the config that the request names, or its gray release `gray` unless that
 /// is empty. `None` if it does not exist.
 fn find(call: &NacosCall<'_>, gray: &str) -> Result<Option<Config>, NacosError> {
-    Ok(call.api.config(&call.config_key(&[gray])?, gray)?)
+    Ok(call
+        .api
+        .configs()
+        .config(&call.config_key(&[gray])?, gray)?)
 }
 
 /// Answers with the version of a config that the sender is served as a client, which may be a gray
@@ -171,7 +174,7 @@ fn find(call: &NacosCall<'_>, gray: &str) -> Result<Option<Config>, NacosError> 
 fn content(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name])?;
     match (
-        call.api.query_config(
+        call.api.configs().query_config(
             &key,
             &call.recipient(),
             call.unambiguous_param(&[TAG.name])?,
@@ -258,7 +261,10 @@ fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError>
     let api = call.context.api.clone();
     let principal = searcher(call, &filter)?;
     Ok(NextStep::wait(async move {
-        let (count, configs) = api.find_configs(&principal, filter, page.range()).await?;
+        let (count, configs) = api
+            .configs()
+            .find_configs(&principal, filter, page.range())
+            .await?;
         let content_bytes: usize = configs.iter().map(|config| config.content.len()).sum();
         if version != V3 && content_bytes > limits::MESSAGE_BYTES {
             return Err(NacosError::validation(
@@ -292,7 +298,10 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         ),
     };
     Ok(NextStep::wait(async move {
-        let (_, all) = api.find_configs(&principal, filter, 0..usize::MAX).await?;
+        let (_, all) = api
+            .configs()
+            .find_configs(&principal, filter, 0..usize::MAX)
+            .await?;
         let encode = move || NacosAnswer::of(&all.iter().map(shown).collect::<Value>());
         Ok(api.work_on_configs(&principal, encode).await?)
     }))

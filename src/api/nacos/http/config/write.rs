@@ -199,7 +199,7 @@ fn read_attributes(call: &NacosCall<'_>) -> ConfigAttributes {
 
 /// Changes only the description and the tags of a config. Fails if its content changes meanwhile.
 fn describe(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    let known = call.api.config(&call.config_key(&[])?, "")?;
+    let known = call.api.configs().config(&call.config_key(&[])?, "")?;
     let mut config = known.ok_or_else(|| NacosError::not_found("config is not exist"))?;
     let description = call
         .params
@@ -226,7 +226,7 @@ fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         .map_err(NacosError::validation)?
         .gray_name();
     // Nacos 2.5.1 wants the name of the gray release instead of its tag.
-    if tag.starts_with(Audience::TAG_PREFIX) && call.api.config(&key, &gray)?.is_none() {
+    if tag.starts_with(Audience::TAG_PREFIX) && call.api.configs().config(&key, &gray)?.is_none() {
         gray = tag.into();
     }
     let expected = Precondition::of_nacos(call.unambiguous_param(&[EXPECTED.name])?);
