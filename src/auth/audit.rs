@@ -132,11 +132,8 @@ impl AuditEntry {
     /// What goes into the Raft log with the change, so that all nodes have a record of it.
     /// `cluster` is the view of this node. Only the shortest parameters are kept.
     pub fn to_replicated(&self, cluster: &Cluster) -> AuditedRequest {
-        // The braces and the member `...` need room too.
-        let room = AuditedRequest::LONG_TEXT_BYTES - 32;
-        let params = self.request.as_object().cloned().unwrap_or_default();
-        let params = match shortest_members(params, room) {
-            Value::Null => CompactString::default(),
+        let params = match short_params(&self.request) {
+            params if params == json!({}) => CompactString::default(),
             params => params.to_string().into(),
         };
 
@@ -275,13 +272,6 @@ impl From<AuditedRequest> for AuditEntry {
     }
 }
 
-/// The namespace in a target that names services or configs. Other targets begin with a word and a
-/// space, such as `user bob`.
-pub(crate) fn namespace_in(target: &str) -> Option<&str> {
-    let (namespace, _) = target.split_once(':')?;
-    (!namespace.contains(' ')).then_some(namespace)
-}
-
 /// The members of a JSON object. Other values have none.
 fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
     value.as_object().into_iter().flatten()
@@ -353,13 +343,9 @@ impl AuditFilter {
 
     /// Whether an entry has the user, the operation and the namespace that the filter asks for.
     pub fn matches_kind(&self, entry: &AuditEntry) -> bool {
-        // In the entries of earlier releases, only the target has the namespace.
-        let namespace = entry.namespace.as_deref();
-        let namespace = namespace.or_else(|| namespace_in(&entry.target));
-
         (self.user.is_empty() || entry.user.as_ref() == Some(&self.user))
             && (self.operation.is_empty() || entry.operation == self.operation)
-            && (self.namespace.is_empty() || namespace == Some(self.namespace.as_str()))
+            && (self.namespace.is_empty() || entry.namespace.as_ref() == Some(&self.namespace))
     }
 }
 
@@ -646,6 +632,16 @@ fn shorten(value: &mut Value) {
     }
 }
 
+/// The shortest members of the parameters of a request, as many as fit into a replicated record.
+pub(crate) fn short_params(params: &Value) -> Value {
+    // The braces and the member `...` need room too.
+    let room = AuditedRequest::LONG_TEXT_BYTES - 32;
+    match shortest_members(params.as_object().cloned().unwrap_or_default(), room) {
+        Value::Null => json!({}),
+        params => params,
+    }
+}
+
 /// Builds an object of the shortest members that fit into `room` bytes of JSON. A member `...`
 /// stands for those that are left out. An empty object becomes null.
 fn shortest_members(object: serde_json::Map<String, Value>, mut room: usize) -> Value {
@@ -909,22 +905,18 @@ mod tests {
     }
 
     #[test]
-    fn a_filter_takes_the_namespace_of_an_entry_or_of_its_target() {
+    fn a_filter_matches_the_namespace_of_an_entry_exactly() {
         let filter = AuditFilter {
             namespace: "prod".into(),
             ..AuditFilter::default()
         };
-        let grant = AuditEntry {
-            namespace: Some("prod".into()),
-            ..entry(1, "role shop")
-        };
-
-        assert!(filter.matches(1, &grant));
-        assert!(filter.matches(1, &entry(1, "prod:g:config/a")));
-        for target in ["production:g:config/a", "dev:prod:config/prod", "user prod"] {
-            assert!(!filter.matches(1, &entry(1, target)), "{target}");
+        for namespace in [Some("prod"), Some("production"), None] {
+            let entry = AuditEntry {
+                namespace: namespace.map(Into::into),
+                ..entry(1, "user prod")
+            };
+            assert_eq!(filter.matches(1, &entry), namespace == Some("prod"));
         }
-        assert_eq!(namespace_in("user https://login#ann"), None);
     }
 
     #[tokio::test]

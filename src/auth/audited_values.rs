@@ -6,14 +6,24 @@
 use roster_engine::configs::Configs;
 use roster_model::{
     Audience, ClusterMetadata, CommittedKey, CommittedValue, ConfigKey, HealthChecker, Instance,
+    Selector,
 };
+use roster_wire::JsonSize;
 use serde_json::{Value, json};
 
 use crate::Authorizer;
 
-/// The current value of a key as a JSON object. `None` if it does not exist, cannot be read now, or
-/// has nothing to show.
-pub(crate) fn read_value(authorizer: &Authorizer, key: &CommittedKey) -> Option<Value> {
+/// The current value of a key as a JSON object without secrets. Null if it does not exist, cannot
+/// be read now, or has nothing to show.
+pub(crate) fn read_value(authorizer: &Authorizer, key: Option<&CommittedKey>) -> Value {
+    let mut value = key
+        .and_then(|key| show_value(authorizer, key))
+        .unwrap_or_default();
+    hide_passwords(&mut value);
+    value
+}
+
+fn show_value(authorizer: &Authorizer, key: &CommittedKey) -> Option<Value> {
     let reader = authorizer.runtime.reader();
     let view = |service| Some(reader.views().find(service)?.view());
 
@@ -29,10 +39,14 @@ pub(crate) fn read_value(authorizer: &Authorizer, key: &CommittedKey) -> Option<
         CommittedKey::Service(service) => {
             let view = view(service).filter(|view| view.listed)?;
             let settings = view.detail().metadata;
+            let selector = match settings.selector {
+                Selector::None => None,
+                Selector::Label { expression, .. } => expression,
+            };
             Some(json!({
                 "ephemeral": view.ephemeral,
                 "protectThreshold": settings.protect_threshold.unwrap_or_default(),
-                "selector": settings.selector,
+                "selector": selector,
                 "metadata": settings.metadata,
             }))
         }
@@ -45,6 +59,10 @@ pub(crate) fn read_value(authorizer: &Authorizer, key: &CommittedKey) -> Option<
                 Some(json!({"name": namespace.name, "description": namespace.description}))
             }
             CommittedValue::Switch(switch) => Some(json!({switch.name.as_str(): switch.value})),
+            CommittedValue::Permission(permission) => {
+                let resource = permission.resource.as_str();
+                Some(json!({resource: permission.action.text()}))
+            }
             // Other kinds may contain secrets, so only the parameters of their requests are shown.
             _ => None,
         },
@@ -69,7 +87,9 @@ fn show_cluster(settings: &ClusterMetadata) -> Value {
             expected_response_code,
             headers: _,
         } => json!({"type": "http", "path": path, "expectedResponseCode": expected_response_code}),
-        HealthChecker::Mysql { user, .. } => json!({"type": "mysql", "user": user}),
+        HealthChecker::Mysql { user, command, .. } => {
+            json!({"type": "mysql", "user": user, "command": command})
+        }
         HealthChecker::None => json!({"type": "none"}),
     };
     json!({
@@ -109,4 +129,43 @@ fn show_config(configs: &Configs, key: &ConfigKey) -> Option<Value> {
         }
     }
     shown.is_object().then_some(shown)
+}
+
+/// Parses a health check that is JSON inside a string. Null if it is malformed, or if it has more
+/// objects and arrays than any check, because no memory is reserved for them.
+fn parse_checker(text: &str) -> Value {
+    const MAX_CONTAINERS: usize = 2;
+
+    if JsonSize::of(text.as_bytes()).containers() > MAX_CONTAINERS {
+        return Value::Null;
+    }
+    serde_json::from_str(text).unwrap_or_default()
+}
+
+/// Removes the members `pwd`, `password` and `headers` at any depth, as in health checks and metadata. A
+/// `healthChecker` that is JSON inside a string, as in Nacos requests, is first replaced by its
+/// parsed value, or by null if it is malformed.
+pub(crate) fn hide_passwords(value: &mut Value) {
+    match value {
+        Value::Object(members) => {
+            members.remove("pwd");
+            members.remove("password");
+            members.remove("headers");
+            for (name, member) in members {
+                // A checker may be JSON inside a string. Parse it to reach its secrets.
+                if name == "healthChecker"
+                    && let Some(text) = member.as_str()
+                {
+                    *member = parse_checker(text);
+                }
+                hide_passwords(member);
+            }
+        }
+        Value::Array(elements) => {
+            for element in elements {
+                hide_passwords(element);
+            }
+        }
+        _ => {}
+    }
 }

@@ -8,10 +8,7 @@ use roster_engine::acl::{AccessTarget, Account, OperationId};
 use roster_model::{Millis, Now, Tick};
 use serde_json::{Value, json};
 
-use crate::{
-    AuthError,
-    audit::{AuditEntry, namespace_in},
-};
+use crate::{AuthError, audit::AuditEntry};
 
 /// The maximum number of different refusals that are remembered.
 const MAX_REFUSALS: usize = 1_000;
@@ -189,6 +186,13 @@ impl From<&Refusal> for AuditEntry {
             count: refusal.count,
         }
     }
+}
+
+/// The namespace in a target that names services or configs. Other targets begin with a word and a
+/// space, such as `user bob`.
+fn namespace_in(target: &str) -> Option<&str> {
+    let (namespace, _) = target.split_once(':')?;
+    (!namespace.contains(' ')).then_some(namespace)
 }
 
 #[cfg(test)]

@@ -27,8 +27,8 @@ use serde_json::Value;
 
 use crate::{
     AuthError, Principal,
-    audit::{AuditEntry, differences},
-    audited_values::read_value,
+    audit::{AuditEntry, differences, short_params},
+    audited_values::{hide_passwords, read_value},
 };
 
 /// Changes above this size gain nothing from sharing a write to the disk.
@@ -78,28 +78,42 @@ struct WriteRequest {
     principal: Principal,
     operation: OperationId,
     agent: CompactString,
-    params: Value,
-    /// Whether routine changes are audited too.
-    is_audited: AtomicBool,
-    /// The entry of an audited request, until one of its changes has an entry instead.
-    entry: Mutex<Option<AuditEntry>>,
+    audit: Mutex<RequestAudit>,
     /// How many of its changes were made.
     applied: AtomicUsize,
 }
 
+#[derive(Default)]
+struct RequestAudit {
+    params: Value,
+    /// Whether routine changes are audited too.
+    is_audited: bool,
+    /// The entry for the request as a whole. It is written unless the entries of its changes show
+    /// how the request has ended.
+    entry: Option<AuditEntry>,
+    has_change_entries: bool,
+}
+
 impl Writer {
     /// Begins a request of `principal`. The audit trail shows `agent` as the client software, and
-    /// `params`, a JSON object that must not contain secrets.
-    pub fn new(principal: &Principal, operation: OperationId, agent: &str, params: Value) -> Self {
+    /// `params`, a JSON object. Only the passwords of health checks are removed from it.
+    pub fn new(
+        principal: &Principal,
+        operation: OperationId,
+        agent: &str,
+        mut params: Value,
+    ) -> Self {
+        hide_passwords(&mut params);
         let ids = &principal.authorizer.scheduler.next_request_id;
         Self(Arc::new(WriteRequest {
             id: ids.fetch_add(1, Relaxed),
             principal: principal.clone(),
             operation,
             agent: agent.chars().take(limits::CLIENT_WORDS).collect(),
-            params,
-            is_audited: AtomicBool::new(false),
-            entry: Mutex::new(None),
+            audit: Mutex::new(RequestAudit {
+                params,
+                ..RequestAudit::default()
+            }),
             applied: AtomicUsize::new(0),
         }))
     }
@@ -153,7 +167,12 @@ impl Writer {
                 }
                 Err(error) => {
                     has_failed.store(true, Relaxed);
-                    failure.get_or_insert(error);
+                    // Another error would claim that nothing has changed.
+                    if failure.is_none()
+                        || matches!(error, AuthError::Group(GroupError::Unknown(_)))
+                    {
+                        failure = Some(error);
+                    }
                 }
             }
         }
@@ -205,12 +224,11 @@ impl Writer {
         };
         let slots = scheduler.reserve(principal.quota_key(), bytes);
 
-        if description.is_routine && !request.is_audited.load(Relaxed) {
+        if description.is_routine && !request.audit.lock().is_audited {
             return Ok(request.commit(change.into(), slots).await?);
         }
 
         // A task outlives a caller that hangs up, so the entry has the real outcome.
-        request.entry.lock().take();
         let audited = request.clone().commit_audited(change, description, slots);
         let result = tokio::spawn(audited).await;
         Ok(result.map_err(|error| GroupError::Unknown(error.to_string()))??)
@@ -219,28 +237,27 @@ impl Writer {
     /// Audits the request even if it makes no persistent change, or only routine ones. Only the
     /// `target` of the first call counts.
     pub fn audit_request(&self, target: &AccessTarget) {
-        let request = &self.0;
-        if !request.is_audited.swap(true, Relaxed) {
+        if !self.0.audit.lock().is_audited {
             let namespace = target.path().map(|path| path.namespace.clone());
-            *request.entry.lock() = Some(request.new_entry(&target.to_string(), namespace));
+            self.0
+                .begin_entry(&target.to_string(), namespace.filter(|id| id != "*"));
         }
     }
 
     /// Audits a change of the member at `address`. Returns the record that the leader must commit
     /// with that change.
     pub fn audit_member_change(&self, address: &str) -> AuditedRequest {
-        let request = &self.0;
-        let entry = request.new_entry(&format!("node {address}"), None);
-        let record = entry.to_replicated(&request.principal.authorizer.runtime.cluster());
-        request.is_audited.store(true, Relaxed);
-        *request.entry.lock() = Some(entry);
-        record
+        let entry = self.0.begin_entry(&format!("node {address}"), None);
+        entry.to_replicated(&self.principal().authorizer.runtime.cluster())
     }
 
-    /// Ends the request with the HTTP `status` of its response. If it is audited and none of its
-    /// changes has an entry, writes one for the request.
+    /// Ends the request with the HTTP `status` of its response, and writes its audit entry.
     pub async fn finish(&self, status: u16) {
-        let entry = self.0.entry.lock().take();
+        let entry = {
+            let mut audit = self.0.audit.lock();
+            let is_redundant = status < 400 && audit.has_change_entries;
+            audit.entry.take().filter(|_| !is_redundant)
+        };
         if let Some(entry) = entry {
             self.0.write_entry(entry, status).await;
         }
@@ -269,14 +286,18 @@ impl WriteRequest {
         let authorizer = &self.principal.authorizer;
         let mut entry = self.new_entry(&description.subject(), description.namespace);
         let record = entry.to_replicated(&authorizer.runtime.cluster());
+        self.note_change_entry();
 
         // Of several instances, the first one stands for all.
         let key = description.keys.first();
-        let read = || key.and_then(|key| read_value(authorizer, key));
-        let before = read().unwrap_or_default();
+        let before = read_value(authorizer, key);
         let result = self.commit(Command::audited(change, record), slots).await;
-        (entry.before, entry.after) = differences(before, read().unwrap_or_default());
+        (entry.before, entry.after) = differences(before, read_value(authorizer, key));
 
+        if result.is_err() {
+            // This entry shows why the request has failed.
+            self.audit.lock().entry = None;
+        }
         let status = result
             .as_ref()
             .map_or_else(|error| error.status().as_u16(), |_| 200);
@@ -284,9 +305,26 @@ impl WriteRequest {
         result
     }
 
+    /// Only the first change gets all parameters. They may name each change of a batch.
+    fn note_change_entry(&self) {
+        let mut audit = self.audit.lock();
+        if !std::mem::replace(&mut audit.has_change_entries, true) {
+            audit.params = short_params(&audit.params);
+        }
+    }
+
+    /// Begins or replaces the entry for the request as a whole, and returns a copy of it.
+    fn begin_entry(&self, target: &str, namespace: Option<CompactString>) -> AuditEntry {
+        let entry = self.new_entry(target, namespace);
+        let mut audit = self.audit.lock();
+        audit.is_audited = true;
+        audit.entry.insert(entry).clone()
+    }
+
     /// An entry without its values and its status.
     fn new_entry(&self, target: &str, namespace: Option<CompactString>) -> AuditEntry {
         let principal = &self.principal;
+        let params = self.audit.lock().params.clone();
         AuditEntry {
             id: Some(self.id),
             at: principal.authorizer.now(),
@@ -296,9 +334,9 @@ impl WriteRequest {
             agent: self.agent.clone(),
             operation: self.operation.name().into(),
             // For a grant or a restore, only the parameters may name the namespace.
-            namespace: namespace.or_else(|| self.params["namespace"].as_str().map(Into::into)),
+            namespace: namespace.or_else(|| params["namespace"].as_str().map(Into::into)),
             target: target.into(),
-            request: self.params.clone(),
+            request: params,
             before: Value::Null,
             after: Value::Null,
             status: 0,
@@ -320,7 +358,7 @@ impl WriteRequest {
 impl Drop for WriteRequest {
     /// Writes the entry of a request that a hang-up or a timeout has canceled.
     fn drop(&mut self) {
-        if let Some(entry) = self.entry.get_mut().take() {
+        if let Some(entry) = self.audit.get_mut().entry.take() {
             drop(self.write_entry(entry, OUTCOME_UNKNOWN));
         }
     }

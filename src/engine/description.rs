@@ -22,6 +22,8 @@ pub struct Description {
     /// The keys of the values that the change names. It may affect others too: deleting a user
     /// also removes its roles.
     pub keys: Vec<CommittedKey>,
+    /// What the audit trail adds to the [subject](Self::subject), if the key does not say enough.
+    detail: String,
     /// Whether applications make this change all the time. It is then audited only if its request
     /// is.
     pub is_routine: bool,
@@ -76,6 +78,7 @@ impl Description {
             namespace: namespace.map(Into::into),
             target,
             keys,
+            detail: String::new(),
             is_routine: false,
             since: ClusterVersion::FIRST,
         }
@@ -178,7 +181,12 @@ impl Description {
 
     fn of_origin(operation: &OriginOperation) -> Self {
         Self::of_server(match operation {
-            OriginOperation::Start(origin) => CommittedKey::Origin(origin.name.clone()),
+            OriginOperation::Start(origin) => {
+                return Self {
+                    detail: format!(" at {}", origin.urls().join(", ")),
+                    ..Self::of_server(CommittedKey::Origin(origin.name.clone()))
+                };
+            }
             OriginOperation::End(name) | OriginOperation::MarkStale(name, _) => {
                 CommittedKey::Origin(name.clone())
             }
@@ -217,7 +225,7 @@ impl Description {
             CommittedKey::RoleMember(RoleMember { role, .. })
             | CommittedKey::Permission(Permission { role, .. }) => format!("role {role}"),
             CommittedKey::Revocation(identity) => format!("identity {identity}"),
-            CommittedKey::Origin(name) => format!("origin {name}"),
+            CommittedKey::Origin(name) => format!("origin {name}{}", self.detail),
             CommittedKey::Service(_)
             | CommittedKey::Cluster(..)
             | CommittedKey::Config(..)

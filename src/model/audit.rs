@@ -15,8 +15,8 @@ use crate::{Millis, NodeId, Requester, account_label, limits};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct AuditedRequest {
-    /// The id of the request, which its entries in the files of `node` have too. `None` if the cluster has made the
-    /// change by itself.
+    /// The id of the request, which its entries in the files of `node` have too. `None` if the
+    /// cluster has made the change by itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
     /// Milliseconds since 1970, by the clock of `node`.

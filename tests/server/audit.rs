@@ -152,3 +152,60 @@ async fn doctor_quotes_the_error_of_an_origin_only_to_admins() {
     assert!(!for_reader.contains("127.0.0.1:1"), "{for_reader}");
     node.stop().await;
 }
+
+#[tokio::test]
+async fn the_values_in_an_entry_have_no_passwords() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let instance = json!({
+        "service": "db", "ip": "127.0.0.5", "port": 1, "ephemeral": false,
+        "metadata": {"password": "a-secret", "zone": "north"},
+    });
+    assert_eq!(
+        post_json(&node, "/roster/v1/instances", &admin, &instance).await,
+        200
+    );
+
+    let trail = report(&node, &admin, "operation=registerInstance").await;
+    assert_eq!(
+        trail["changes"][0]["after"]["metadata"],
+        json!({"zone": "north"})
+    );
+    assert!(!trail.to_string().contains("a-secret"), "{trail}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn only_one_entry_of_a_batch_has_its_long_parameters() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let mut ids = Vec::from_iter((1_000..1_400).map(|id| id.to_string()));
+    for name in ["a", "b", "c"] {
+        let config = format!("/nacos/v1/cs/configs?group=g&dataId={name}");
+        done(&node, "POST", &format!("{config}&content=1"), &admin).await;
+        let stored = parsed(&read(&node, &format!("{config}&show=all"), &admin).await);
+        ids.push(stored["id"].to_string().replace('"', ""));
+    }
+    let removal = format!("/nacos/v3/admin/cs/config/batch?ids={}", ids.join(","));
+    done(&node, "DELETE", &removal, &admin).await;
+
+    let trail = report(&node, &admin, "operation=removeConfigs").await;
+    let entries = trail["changes"].as_array().expect("a list");
+    let with_ids = entries
+        .iter()
+        .filter(|entry| entry["request"]["ids"].is_string());
+    assert_eq!((entries.len(), with_ids.count()), (3, 1));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_import_that_changes_nothing_has_an_entry_too() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let damaged = json!({"content": "AAAA"});
+    assert_eq!(
+        post_json(&node, "/roster/v1/configs/import", &admin, &damaged).await,
+        400
+    );
+
+    let trail = report(&node, &admin, "operation=importConfigs").await;
+    assert_eq!(trail["changes"][0]["status"], 400, "{trail}");
+    node.stop().await;
+}

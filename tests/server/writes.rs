@@ -188,7 +188,7 @@ fn cases() -> Vec<Case> {
         case(http("PUT /nacos/v1/ns/operator/switches?entry=pushCacheMillis&value=12345"), "setSwitch", &["the server"]),
         case(http("POST /nacos/v3/auth/user?username=ann&password=a-password"), "createUser", &["user ann"]),
         case(native("access/grant", &json!({"role": "ops", "namespace": "dev", "action": "r", "user": "ann"})), "grantNamespace", &["role ops", "role ops of user ann"]),
-        case(native("sites", &json!({"site": "north", "urls": ["http://127.0.0.1:1"], "force": true})), "linkSite", &["origin north"]),
+        case(native("sites", &json!({"site": "north", "urls": ["http://127.0.0.1:1"], "force": true})), "linkSite", &["origin north at http://127.0.0.1:1"]),
         case(native("cluster/backup/confirm", &json!({})), "confirmBackup", &["the server"]),
     ]
 }
@@ -223,6 +223,7 @@ async fn events_of_admin(node: &Node, admin: &str) -> usize {
     events
         .iter()
         .filter(|event| event["user"] == "nacos" && event["config"].is_null())
+        .filter(|event| event["message"].to_string().contains("nacos"))
         .count()
 }
 

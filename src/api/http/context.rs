@@ -15,10 +15,12 @@ use compact_str::CompactString;
 use roster_auth::{AuthError, AuthMode, Authorized, Credentials, Principal, Writer};
 use roster_cluster::raft::MemberChange;
 use roster_engine::{
-    acl::{AccessTarget, Need, OperationId, Protected},
+    acl::{AccessTarget, Need, OperationId, Protected, ResourcePath},
     node::{Reader, Reply},
 };
-use roster_model::{AuditedRequest, ChangedBy, Language, Proposal, limits::SMALL_BODY_BYTES};
+use roster_model::{
+    Action, AuditedRequest, ChangedBy, Language, Proposal, ResourceKind, limits::SMALL_BODY_BYTES,
+};
 use roster_ops::{configs::batch::BatchSender, plan::may_see};
 use roster_runtime::{
     Quoted,
@@ -28,7 +30,6 @@ use roster_schema::ErrorCode;
 
 use crate::http::{
     Api, ApiError, ApiVersion, BodyError, ReceivedBody, Request, RequestBody,
-    audit::recorded_params,
     caller::{self, CallerHeaders, ClientAddress, HeaderLogin},
     enveloped, error_object,
     params::{BodyFormat, Params, ParamsError},
@@ -365,7 +366,10 @@ impl Context {
     /// The sender of an operation on several values, which checks the permission for each of them.
     /// `by` is the author that the history of each changed config shows.
     pub fn batch_sender(&self, by: ChangedBy) -> BatchSender {
-        self.defer_authorization();
+        let principal = self.defer_authorization();
+        if principal.may_some(Action::Write, ResourceKind::Configs, None) {
+            self.audit(&AccessTarget::Configs(ResourcePath::everything()));
+        }
         BatchSender {
             writer: self.writer().clone(),
             by,
@@ -386,7 +390,9 @@ impl Context {
     /// The writer of this request.
     pub fn writer(&self) -> &Writer {
         self.writer.get_or_init(|| {
-            let params = recorded_params(self);
+            // An undeclared parameter may be a token, under a name that a client chose.
+            let names = self.api.routes.recorded_names(self.operation);
+            let params = self.params.select(names);
             Writer::new(&self.principal, self.operation, self.agent(), params)
         })
     }

@@ -4,7 +4,6 @@
 //! which [`crate::router`] serves; this module depends on none of them. Handlers authorize and
 //! write through `context.rs`, and read through `ops/reads.rs`.
 
-mod audit;
 mod body;
 pub(crate) mod browser;
 pub(crate) mod caller;

@@ -10,8 +10,8 @@ use std::{cmp::Reverse, sync::Arc};
 use compact_str::{CompactString, format_compact};
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
-    AuditRecord, AuditedRequest, CommittedChange, CommittedKey, CommittedValue, ConfigKey, Millis,
-    Outcome, Proposal, ResourceKind,
+    AuditRecord, AuditedRequest, CommittedChange, CommittedKey, CommittedValue, Millis, Outcome,
+    Proposal,
 };
 
 use crate::{
@@ -235,14 +235,19 @@ impl Edit<'_> {
         mut request: AuditedRequest,
         change: Proposal,
     ) -> Outcome {
-        let Description { target, keys, .. } = Description::of(&change);
+        let Description {
+            target, namespace, ..
+        } = Description::of(&change);
         let outcome = self.apply_proposal(change);
         if matches!(outcome, Outcome::Refused(_)) || self.changes.is_empty() {
             return outcome;
         }
 
-        if let [CommittedKey::Config(key, _)] = keys.as_slice() {
-            self.describe_config_change(&mut request, key);
+        // `Command::audited` has left these out for a config.
+        if let AccessTarget::Configs(_) = target {
+            request.namespace = namespace;
+            request.target = format_compact!("{target}");
+            request.params = self.config_change_params();
         }
         // The history of a service names the requester of each change.
         if let (AccessTarget::Services(_), Some(by)) = (&target, request.requester()) {
@@ -257,18 +262,9 @@ impl Edit<'_> {
         outcome
     }
 
-    /// Fills in what [`roster_model::Command::audited`] leaves out for a config, and the revision by which the
-    /// history of the config has the change.
-    fn describe_config_change(&self, request: &mut AuditedRequest, key: &ConfigKey) {
-        let ConfigKey {
-            namespace,
-            group,
-            id,
-        } = key;
-        let prefix = ResourceKind::Configs.prefix();
-        request.namespace = Some(namespace.clone());
-        request.target = format_compact!("{namespace}:{group}:{prefix}{id}");
-
+    /// The gray release that the current proposal has changed, if any, and the revision under which
+    /// the config history has the change, as a JSON object.
+    fn config_change_params(&self) -> CompactString {
         // A removal ends with the config itself, after its gray releases.
         let gray_name = self.changes.iter().rev().find_map(|change| match change {
             CommittedChange::Put(CommittedValue::Config(config)) => {
@@ -278,11 +274,11 @@ impl Edit<'_> {
             _ => None,
         });
         let revision = self.next_revision();
-        request.params = match gray_name.as_deref() {
+        match gray_name.as_deref() {
             Some("") => format_compact!(r#"{{"revision":{revision}}}"#),
             Some(gray) => format_compact!(r#"{{"gray":"{gray}","revision":{revision}}}"#),
             None => CompactString::default(),
-        };
+        }
     }
 
     /// Stores the record of the current proposal. If its room is full, drops another record.

@@ -81,6 +81,12 @@ impl Timeline {
 
         match &moment.kind {
             EventKind::Registered { client, agent, .. } => {
+                if client.is_persistent()
+                    && let Some(by) = moment.kind.requester()
+                {
+                    let who = person(language, Some(by));
+                    return phrase!(language, "registered-persistent-by", who);
+                }
                 let node_of_client = moment.home.as_deref().unwrap_or_default();
                 describe_registered(language, client, agent, node_of_client)
             }

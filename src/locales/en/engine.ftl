@@ -98,6 +98,7 @@ push-missed = { $missed } of { $all } subscribers left without an ack, or could 
 at-node = {" "}at { $home }
 imported = It was imported from { $origin }.
 registered-persistent = It was registered as a persistent instance.
+registered-persistent-by = { $who } registered it as a persistent instance.
 registered-over-http = It was registered over HTTP{ $home }.
 registered-over-grpc = The client { $host }:{ $port }{ $agent } registered it{ $home }.
 failover-started = Callers get the instances of the site { $site } instead of the local ones.

@@ -98,6 +98,7 @@ push-missed = { $all } 个订阅者中有 { $missed } 个未确认即离开，�
 at-node = 在 { $home } 上
 imported = 它从 { $origin } 导入。
 registered-persistent = 它被注册为持久实例。
+registered-persistent-by = { $who }将它注册为持久实例。
 registered-over-http = 它通过 HTTP { $home }注册。
 registered-over-grpc = 客户端 { $host }:{ $port }{ $agent } { $home }注册了它。
 failover-started = 调用方获得站点 { $site } 的实例，而不是本地实例。

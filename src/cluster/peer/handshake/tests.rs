@@ -142,7 +142,7 @@ async fn a_caller_with_an_older_protocol_is_told_how_to_upgrade() {
     assert_eq!(refusal, Some(HandshakeError::Version(6)));
 
     let told = receive(&mut caller).await.expect_err("is refused");
-    assert!(told.to_string().contains("Stop all nodes"), "{told}");
+    assert!(told.to_string().contains("stop all nodes"), "{told}");
 }
 
 #[tokio::test]
