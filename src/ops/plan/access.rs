@@ -5,24 +5,12 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 use roster_model::{
-    CommittedChange, CommittedKey, Fingerprint, Language, Millis, Permission, RoleMember, User,
-    moment, phrase,
+    CommittedChange, CommittedKey, Fingerprint, Language, Millis, RoleMember, User, moment, phrase,
 };
 use roster_schema::{AccessImpact, FieldChange, ValueKind};
 use roster_wire::proto::operator::UserClient;
 
 use super::{Planner, impact::affected};
-
-/// A value that a change of access concerns.
-#[derive(Clone)]
-pub(super) enum AccessSubject {
-    User(CompactString),
-    RoleMember(RoleMember),
-    Permission(Permission),
-    /// The revocation of the external identity with this name.
-    Revocation(CompactString),
-    TokenKeys,
-}
 
 /// The passwords of a user at one moment.
 #[derive(PartialEq)]
@@ -33,33 +21,23 @@ pub(super) struct Passwords {
     old_ends: Vec<Millis>,
 }
 
-impl AccessSubject {
-    pub(super) fn key(&self) -> CommittedKey {
-        match self {
-            Self::User(name) => CommittedKey::User(name.clone()),
-            Self::RoleMember(member) => CommittedKey::RoleMember(member.clone()),
-            Self::Permission(permission) => CommittedKey::Permission(permission.clone()),
-            Self::Revocation(identity) => CommittedKey::Revocation(identity.clone()),
-            Self::TokenKeys => CommittedKey::TokenKeys,
+/// How a plan names a value of access control. `None` for other keys.
+pub(super) fn kind_and_name(key: &CommittedKey) -> Option<(ValueKind, String)> {
+    Some(match key {
+        CommittedKey::User(name) => (ValueKind::User, name.to_string()),
+        CommittedKey::RoleMember(RoleMember { role, user }) => {
+            (ValueKind::RoleAssignment, format!("{role} {user}"))
         }
-    }
-
-    pub(super) fn kind_and_name(&self) -> (ValueKind, String) {
-        match self {
-            Self::User(name) => (ValueKind::User, name.to_string()),
-            Self::RoleMember(RoleMember { role, user }) => {
-                (ValueKind::RoleAssignment, format!("{role} {user}"))
-            }
-            Self::Permission(permission) => {
-                let resource = permission.resource.as_str();
-                let action = permission.action.text();
-                let name = format!("{} {resource} {action}", permission.role);
-                (ValueKind::Permission, name)
-            }
-            Self::Revocation(identity) => (ValueKind::Revocation, identity.to_string()),
-            Self::TokenKeys => (ValueKind::TokenKey, "current".to_owned()),
+        CommittedKey::Permission(permission) => {
+            let resource = permission.resource.as_str();
+            let action = permission.action.text();
+            let name = format!("{} {resource} {action}", permission.role);
+            (ValueKind::Permission, name)
         }
-    }
+        CommittedKey::Revocation(identity) => (ValueKind::Revocation, identity.to_string()),
+        CommittedKey::TokenKeys => (ValueKind::TokenKey, "current".to_owned()),
+        _ => return None,
+    })
 }
 
 /// Says that the field `name` gets another value, without showing either.

@@ -297,10 +297,10 @@ impl Planner {
             if action != PlanAction::Remove {
                 change.fields = before.changed_fields(&after);
             }
-            if let Subject::Access(access) = &subject
+            if let Subject::Access(key, _) = &subject
                 && action != PlanAction::Keep
             {
-                self.access_keys.insert(access.key());
+                self.access_keys.insert(key.clone());
             }
             if let Subject::Config(key, gray) = subject
                 && action != PlanAction::Keep

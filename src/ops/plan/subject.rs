@@ -14,7 +14,7 @@ use roster_model::{
 };
 use roster_schema::{FieldChange, ValueKind};
 
-use super::access::{AccessSubject, Passwords, replaced_secret};
+use super::access::{self, Passwords, replaced_secret};
 
 /// A value that a write may change.
 #[derive(Clone)]
@@ -30,7 +30,8 @@ pub(super) enum Subject {
     Service(ServiceKey),
     Cluster(ServiceKey, CompactString),
     Namespace(CompactString),
-    Access(AccessSubject),
+    /// A user, a role, a permission or the like, with its kind and its name in a plan.
+    Access(CommittedKey, (ValueKind, String)),
 }
 
 /// A value at one moment. It lacks what changes by itself, such as health.
@@ -74,14 +75,10 @@ impl Subject {
             CommittedKey::Service(service) => Self::Service(service),
             CommittedKey::Cluster(service, cluster) => Self::Cluster(service, cluster),
             CommittedKey::Namespace(id) => Self::Namespace(id),
-            CommittedKey::User(name) => Self::Access(AccessSubject::User(name)),
-            CommittedKey::RoleMember(member) => Self::Access(AccessSubject::RoleMember(member)),
-            CommittedKey::Permission(permission) => {
-                Self::Access(AccessSubject::Permission(permission))
+            key => {
+                let shown = access::kind_and_name(&key)?;
+                Self::Access(key, shown)
             }
-            CommittedKey::Revocation(identity) => Self::Access(AccessSubject::Revocation(identity)),
-            CommittedKey::TokenKeys => Self::Access(AccessSubject::TokenKeys),
-            _ => return None,
         })
     }
 
@@ -95,7 +92,7 @@ impl Subject {
             | Self::Instance(service, _)
             | Self::Service(service)
             | Self::Cluster(service, _) => Some(service),
-            Self::Config(..) | Self::Maintenance(_) | Self::Namespace(_) | Self::Access(_) => None,
+            Self::Config(..) | Self::Maintenance(_) | Self::Namespace(_) | Self::Access(..) => None,
         }
     }
 
@@ -126,7 +123,7 @@ impl Subject {
             Self::Service(_) => (ValueKind::Service, service),
             Self::Cluster(_, cluster) => (ValueKind::Cluster, format!("{service} {cluster}")),
             Self::Namespace(id) => (ValueKind::Namespace, id.to_string()),
-            Self::Access(access) => access.kind_and_name(),
+            Self::Access(_, shown) => shown.clone(),
         }
     }
 
@@ -149,7 +146,7 @@ impl Subject {
                     snapshot.set_optional("description", namespace.description);
                 }
             }
-            Self::Access(access) => snapshot.add_access(run.state().get(&access.key())?),
+            Self::Access(key, _) => snapshot.add_access(run.state().get(key)?),
         }
         (!snapshot.fields.is_empty()).then_some(snapshot)
     }
