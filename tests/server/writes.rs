@@ -131,7 +131,8 @@ fn backup_of_namespace() -> String {
 fn cases() -> Vec<Case> {
     let at = |service: &str| json!({"service": service, "ip": "127.0.0.5", "port": 1});
     let with = |mut body: Value, more: Value| {
-        body.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+        let members = more.as_object().expect("an object").clone();
+        body.as_object_mut().expect("an object").extend(members);
         body
     };
     let persistent = json!({"ephemeral": false});

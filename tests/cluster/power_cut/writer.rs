@@ -126,7 +126,7 @@ impl Writer {
         let entry = |index: u64, chance: &mut Chance, term| {
             let (id, proposal) = proposal(index, chance);
             let blank = chance.percent(5);
-            let command = RaftCommand(encode_command(&id, &proposal.clone().into()));
+            let command = RaftCommand(encode_command(&id, &proposal.into()));
             let payload = if blank {
                 EntryPayload::Blank
             } else {
