@@ -319,3 +319,40 @@ fn a_provider_that_answers_and_then_moves_at_once_is_no_longer_suspected() {
 
     assert_eq!(run::run(plan).failure, None);
 }
+
+#[test]
+fn the_end_of_a_predecessor_is_relayed_like_the_deregistration_that_caused_it() {
+    let plan = &mut empty_plan(
+        8_000_715,
+        Theme::Storm,
+        &[-3_655, -1_597, -7_068],
+        &[Rust, Rust, Python, Java],
+        1,
+        133_000_000,
+    );
+
+    act(plan, 15_592_000, 0, Act::Begin);
+    act(plan, 15_632_000, 0, publish(0, &[80]));
+
+    fault(plan, 21_171_000, 19_400_000, Fault::Pause { host: 2 });
+    fault(plan, 45_193_000, 28_400_000, Fault::Cut { from: 1, to: 0 });
+    act(plan, 59_897_000, 0, Act::Withdraw { service: 0 });
+
+    assert_eq!(run::run(plan).failure, None);
+}
+
+#[test]
+fn a_member_that_is_first_known_from_a_report_extends_no_later_lease() {
+    let clients = [Rust, Java, Node, Go];
+    let plan = &mut empty_plan(9, Theme::Storm, &[24, 23, 14], &clients, 4, 114_000_000);
+
+    act(plan, 9_016_000, 1, Act::Begin);
+    act(plan, 9_213_000, 1, publish(1, &[80]));
+
+    fault(plan, 52_049_000, 47_900_000, Fault::Split { set: 1 });
+    fault(plan, 58_497_000, 3_800_000, Fault::Crash { host: 0 });
+    fault(plan, 92_674_000, 14_800_000, Fault::Split { set: 6 });
+    act(plan, 97_848_000, 1, Act::Die);
+
+    assert_eq!(run::run(plan).failure, None);
+}

@@ -629,6 +629,13 @@ impl Members {
         else {
             return;
         };
+
+        // An incarnation that was known only from the reports of others has never been lost.
+        let member = &mut self.all[index];
+        if member.peer_count.is_some() {
+            member.last_lost_at = member.silent_since.or(member.last_lost_at);
+        }
+
         if let Some(heartbeat) = heartbeat {
             self.record_reports(now, time, index, heartbeat);
         }
@@ -656,7 +663,7 @@ impl Members {
         let member = &mut self.all[index];
         member.stale_since = member.stale_since.or(member.silent_since);
         member.heard = Some(now.tick);
-        member.last_lost_at = member.silent_since.take().or(member.last_lost_at);
+        member.silent_since = None;
 
         // The phase never goes back, because a heartbeat may have been overtaken.
         let previous_phase = member.peer.phase;

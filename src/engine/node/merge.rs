@@ -33,9 +33,14 @@ impl Node {
                 }
                 let was_owner = owner == Some(self.cluster().this);
 
+                // A client's new node ends its old publication, so that removal is not the owner's.
+                let is_replaced = state.ended == Some(Cause::Replaced);
+
                 self.apply_replica(now, state);
                 self.send_state(now.tick, &state.id, |member| {
-                    was_owner || member.needs_relay_of(state.owner.node)
+                    was_owner
+                        || member.needs_relay_of(state.owner.node)
+                        || (is_replaced && member.needs_relay_of(from.node))
                 });
             }
             StateComparison::Older => {
