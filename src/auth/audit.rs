@@ -187,7 +187,7 @@ impl AuditEntry {
     pub fn summary(&self, language: Language) -> String {
         if self.is_gap() {
             let count = self.count;
-            return phrase!(language, "entries-missing", count);
+            return phrase!(language, "audit-entries-missing", count);
         }
 
         let is_refused = (400..500).contains(&self.status);
@@ -209,13 +209,13 @@ impl AuditEntry {
         // Only refusals are counted together.
         let count = self.count;
         if count > 1 {
-            return phrase!(language, "refused-times", count, asked);
+            return phrase!(language, "audit-rejected-repeatedly", count, asked);
         }
         match self.status {
-            400..500 => phrase!(language, "refused", asked),
-            500.. => phrase!(language, "failed-or-unknown", asked),
+            400..500 => phrase!(language, "audit-rejected", asked),
+            500.. => phrase!(language, "audit-outcome-unknown", asked),
             _ if self.before.is_null() => asked,
-            _ => phrase!(language, "no-visible-change", asked),
+            _ => phrase!(language, "audit-no-visible-change", asked),
         }
     }
 
@@ -280,7 +280,7 @@ fn members(value: &Value) -> impl Iterator<Item = (&String, &Value)> {
 fn describe_value(language: Language, value: Option<&Value>) -> String {
     match value {
         Some(value) => value.to_string(),
-        None => phrase!(language, "nothing"),
+        None => phrase!(language, "audit-no-value"),
     }
 }
 

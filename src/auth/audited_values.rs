@@ -38,7 +38,7 @@ fn show_value(authorizer: &Authorizer, key: &CommittedKey) -> Option<Value> {
         }
         CommittedKey::Service(service) => {
             let view = view(service).filter(|view| view.listed)?;
-            let settings = view.detail().metadata;
+            let settings = view.metadata();
             let selector = match settings.selector {
                 Selector::None => None,
                 Selector::Label { expression, .. } => expression,

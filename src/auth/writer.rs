@@ -96,7 +96,7 @@ struct RequestAudit {
 
 impl Writer {
     /// Begins a request of `principal`. The audit trail shows `agent` as the client software, and
-    /// `params`, a JSON object. Only the passwords of health checks are removed from it.
+    /// `params`, a JSON object, without its members `pwd`, `password` and `headers`.
     pub fn new(
         principal: &Principal,
         operation: OperationId,
@@ -239,8 +239,8 @@ impl Writer {
     pub fn audit_request(&self, target: &AccessTarget) {
         if !self.0.audit.lock().is_audited {
             let namespace = target.path().map(|path| path.namespace.clone());
-            self.0
-                .begin_entry(&target.to_string(), namespace.filter(|id| id != "*"));
+            let namespace = namespace.filter(|id| id != "*");
+            self.0.begin_entry(&target.to_string(), namespace);
         }
     }
 
@@ -253,14 +253,18 @@ impl Writer {
 
     /// Ends the request with the HTTP `status` of its response, and writes its audit entry.
     pub async fn finish(&self, status: u16) {
-        let entry = {
-            let mut audit = self.0.audit.lock();
-            let is_redundant = status < 400 && audit.has_change_entries;
-            audit.entry.take().filter(|_| !is_redundant)
-        };
+        let entry = self.0.audit.lock().take_entry(status >= 400);
         if let Some(entry) = entry {
             self.0.write_entry(entry, status).await;
         }
+    }
+}
+
+impl RequestAudit {
+    /// Takes the entry for the request as a whole, unless those of its changes say it all.
+    fn take_entry(&mut self, has_failed: bool) -> Option<AuditEntry> {
+        let is_needed = has_failed || !self.has_change_entries;
+        self.entry.take().filter(|_| is_needed)
     }
 }
 
@@ -356,9 +360,10 @@ impl WriteRequest {
 }
 
 impl Drop for WriteRequest {
-    /// Writes the entry of a request that a hang-up or a timeout has canceled.
+    /// Writes the entry of a request that a hang-up or a timeout has canceled before its first
+    /// change.
     fn drop(&mut self) {
-        if let Some(entry) = self.audit.get_mut().entry.take() {
+        if let Some(entry) = self.audit.get_mut().take_entry(false) {
             drop(self.write_entry(entry, OUTCOME_UNKNOWN));
         }
     }

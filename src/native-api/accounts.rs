@@ -22,24 +22,14 @@ use roster_schema::{
 
 use crate::{
     not_blank,
-    plans::Prepared,
+    plans::{Prepared, commit},
     resolve::{self, current_rules},
 };
 
 /// Stands for the hash of a new password in a plan. Hashing is slow, and would delay logins.
 const PLANNED_HASH: &str = "planned";
 
-/// Authorizes a change of users, roles, permissions or tokens, proposes it to Raft, and waits
-/// until it is applied.
-pub(crate) async fn change_access(
-    context: &Context,
-    operation: AccessOperation,
-) -> ApiResult<ChangeResponse> {
-    context.apply(Proposal::Access(operation)).await?;
-    Ok(CHANGED)
-}
-
-/// Like [`change_access`], for a change that can also be the step of a plan.
+/// Prepares a change of users, roles, permissions or tokens.
 pub(crate) fn prepare_access<O: Send + 'static>(
     context: &Context,
     operation: AccessOperation,
@@ -155,7 +145,11 @@ pub(crate) async fn create_first_admin(
     request: FirstAdminRequest,
 ) -> ApiResult<ChangeResponse> {
     let admin = user_with_password(context, FIRST_ADMIN, &request.password).await?;
-    change_access(context, AccessOperation::CreateFirstAdmin(admin)).await
+    commit(
+        context,
+        Proposal::Access(AccessOperation::CreateFirstAdmin(admin)),
+    )
+    .await
 }
 
 /// `POST /roster/v1/access/users`: creates a user without roles.

@@ -12,8 +12,7 @@ use roster_schema::{
 };
 
 use crate::{
-    accounts::change_access,
-    plans::{Prepared, propose_all},
+    plans::{Prepared, commit, propose_all},
     resolve,
 };
 
@@ -130,8 +129,7 @@ pub(crate) async fn log_out(context: &Context, _: NoInput) -> ApiResult<ChangeRe
         return Err(ApiError::conflict(ErrorCode::Conflict)
             .because("this request was not authorized by a token"));
     };
-    change_access(context, logout).await?;
-    Ok(CHANGED)
+    commit(context, Proposal::Access(logout)).await
 }
 
 fn login_response(issued: IssuedToken) -> LoginResponse {

@@ -13,7 +13,11 @@ use roster_schema::{
 };
 use roster_wire::raft::decode_values;
 
-use crate::{RawResponse, config_copies::batch_sender, plans::Prepared};
+use crate::{
+    RawResponse,
+    config_copies::batch_sender,
+    plans::{Prepared, commit},
+};
 
 /// Validates and normalizes the `host:port` of a node.
 fn address(text: &str) -> Result<String, ApiError> {
@@ -134,8 +138,7 @@ pub(crate) async fn backup(context: &Context, _: NoInput) -> ApiResult<RawRespon
 /// stored just now. A node cannot know that from a download.
 pub(crate) async fn confirm_backup(context: &Context, _: NoInput) -> ApiResult<ChangeResponse> {
     let now = context.api.connections.runtime().clock().now().wall;
-    context.apply(Proposal::ConfirmBackup(now)).await?;
-    Ok(CHANGED)
+    commit(context, Proposal::ConfirmBackup(now)).await
 }
 
 /// `POST /roster/v1/namespaces/restore`: compares the values of one namespace from a backup with

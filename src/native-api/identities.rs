@@ -2,7 +2,7 @@
 
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, context::Context};
-use roster_model::{AccessOperation, ParamError, Revocation};
+use roster_model::{AccessOperation, ParamError, Proposal, Revocation};
 use roster_ops::names::nearest;
 use roster_schema::{
     CHANGED, ChangeResponse, ErrorCode, IdentityList, NoInput, RestoreIdentityParams,
@@ -10,9 +10,9 @@ use roster_schema::{
 };
 
 use crate::{
-    accounts::{change_access, prepare_access},
+    accounts::prepare_access,
     not_blank,
-    plans::Prepared,
+    plans::{Prepared, commit},
 };
 
 /// The longest issuer with its subject.
@@ -89,5 +89,9 @@ pub(crate) async fn restore(
     };
 
     revocation.restored = Some(context.api.connections.runtime().clock().now().wall);
-    change_access(context, AccessOperation::SetRevocation(revocation)).await
+    commit(
+        context,
+        Proposal::Access(AccessOperation::SetRevocation(revocation)),
+    )
+    .await
 }

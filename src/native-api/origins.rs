@@ -6,8 +6,7 @@ use std::time::Duration;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_bridge::{blocker::BlockerKind, nacos::check::SourceInventory};
 use roster_model::{
-    MetadataOperation, Migration, Millis, Origin, OriginOperation, Proposal, Remote, SiteLink,
-    SitePolicy, limits,
+    MetadataOperation, Migration, Millis, Origin, Proposal, Remote, SiteLink, SitePolicy, limits,
 };
 use roster_ops::origins::{OriginList, StatusDepth, Waiver};
 use roster_schema::{
@@ -17,7 +16,10 @@ use roster_schema::{
 };
 use strum::VariantNames;
 
-use crate::{plans::Prepared, resolve};
+use crate::{
+    plans::{Prepared, commit},
+    resolve,
+};
 
 /// The most bytes of the user and the password for an origin.
 const MAX_LOGIN_BYTES: usize = 1_024;
@@ -175,12 +177,6 @@ fn parse_site_link(request: &SiteLinkRequest) -> ApiResult<SiteLink> {
     })
 }
 
-/// Authorizes a change of an origin, proposes it to Raft, and answers once it is applied.
-async fn propose(context: &Context, operation: OriginOperation) -> ApiResult<ChangeResponse> {
-    context.apply(Proposal::Origin(operation)).await?;
-    Ok(CHANGED)
-}
-
 /// `GET /roster/v1/origins`: the status of all registries from which instances are imported,
 /// gathered from all nodes. With `detailed` it also has their clients, failovers and blockers.
 /// Fails while this node does not have all data.
@@ -218,7 +214,7 @@ pub(crate) async fn start(
         .api
         .start_migration(&parse_migration(&request)?, &waived_kinds(&request.waive)?)
         .await?;
-    propose(context, operation).await?;
+    commit(context, Proposal::Origin(operation)).await?;
     Ok(MigrationStartResponse { source })
 }
 
@@ -230,7 +226,7 @@ pub(crate) async fn switch_configs(
 ) -> ApiResult<ChangeResponse> {
     let waiver = parse_waiver(&request.waiver)?;
     let operation = context.api.switch_configs(!request.back, &waiver).await?;
-    propose(context, operation).await
+    commit(context, Proposal::Origin(operation)).await
 }
 
 /// `POST /roster/v1/migration/finish`: completes the migration, unless a blocker remains.
@@ -239,7 +235,7 @@ pub(crate) async fn finish(context: &Context, request: BlockerWaiver) -> ApiResu
         .api
         .finish_migration(&parse_waiver(&request)?)
         .await?;
-    propose(context, operation).await
+    commit(context, Proposal::Origin(operation)).await
 }
 
 /// `POST /roster/v1/migration/abort`: gives up the migration, unless a blocker remains.
@@ -248,7 +244,7 @@ pub(crate) async fn abort(context: &Context, request: BlockerWaiver) -> ApiResul
         .api
         .abort_migration(&parse_waiver(&request)?)
         .await?;
-    propose(context, operation).await
+    commit(context, Proposal::Origin(operation)).await
 }
 
 /// `POST /roster/v1/sites`: links another site, whose instances are then imported, or changes its
@@ -257,7 +253,7 @@ pub(crate) async fn link(context: &Context, request: SiteLinkRequest) -> ApiResu
     let link = parse_site_link(&request)?;
     let waiver = parse_waiver(&request.waiver)?;
     let operation = context.api.link_site(&request.site, &link, &waiver).await?;
-    propose(context, operation).await
+    commit(context, Proposal::Origin(operation)).await
 }
 
 /// `DELETE /roster/v1/sites`: ends the link to a site, unless a blocker remains.
@@ -269,7 +265,7 @@ pub(crate) async fn unlink(
     let site = params.site.required()?;
     resolve::site(context, site).await?;
     let operation = context.api.unlink_site(site, &waiver).await?;
-    propose(context, operation).await
+    commit(context, Proposal::Origin(operation)).await
 }
 
 /// `POST /roster/v1/services/sites`: sets when the callers of a service get the instances of linked
@@ -289,7 +285,7 @@ pub(crate) async fn set_policy(
     let mut settings = context
         .api
         .service(&service)?
-        .map(|(_, view)| view.detail().metadata)
+        .map(|(_, view)| view.metadata())
         .unwrap_or_default();
     settings.metadata = settings.metadata.with(SitePolicy::LABEL, &policy);
 

@@ -15,8 +15,8 @@ use roster_api::http::{
 use roster_model::{NamespaceOperation, Proposal, limits::CONFIG_BODY_BYTES};
 use roster_ops::plan::Change;
 use roster_schema::{
-    ChangePlan, EXPECTED_PLAN, Endpoint, EndpointInput, ErrorCode, MAX_PLAN_STEPS, PlanRequest,
-    PlanStep,
+    CHANGED, ChangePlan, ChangeResponse, EXPECTED_PLAN, Endpoint, EndpointInput, ErrorCode,
+    MAX_PLAN_STEPS, PlanRequest, PlanStep,
 };
 use serde_json::{Map, Value};
 
@@ -85,6 +85,12 @@ impl<'a, O: Send + 'a> Prepared<'a, O> {
         }
         (self.applier)(self.change.proposals).await
     }
+}
+
+/// Authorizes and makes a change that has no plan.
+pub(crate) async fn commit(context: &Context, change: Proposal) -> ApiResult<ChangeResponse> {
+    context.apply(change).await?;
+    Ok(CHANGED)
 }
 
 /// Makes proposals one after the other, and stops at the first error.

@@ -19,9 +19,10 @@ use roster_model::{
     Address, ChangedBy, ClusterMetadata, Command, CommittedValue, Config, ConfigAttributes,
     ConfigKey, Instance, Namespace, Override, ServiceKey, ServiceMetadata,
 };
-use roster_test_support::{Handlers, InstantConsensus};
+use roster_test_support::{DEADLINE, Handlers, InstantConsensus, until};
 use roster_wire::raft::encode_values;
 use serde_json::{Value, json};
+use tokio::sync::{mpsc, oneshot};
 
 use crate::support::{
     HttpAnswer, HttpRequest, Node, Session,
@@ -379,4 +380,67 @@ async fn a_write_gets_503_only_if_nothing_has_changed_and_504_after_a_part() {
             assert!(text.contains(words), "{operation}: {text}");
         }
     }
+}
+
+/// A Raft group whose test decides about each proposal.
+struct ScriptedGroup(mpsc::Sender<oneshot::Sender<Result<Reply, GroupError>>>);
+
+#[tonic::async_trait]
+impl Consensus for ScriptedGroup {
+    async fn propose(&self, _: Command) -> Result<Reply, GroupError> {
+        let (decision, result) = oneshot::channel();
+        self.0.send(decision).await.expect("the test runs");
+        result.await.expect("the test decides")
+    }
+
+    async fn catch_up(&self) -> Result<(), GroupError> {
+        Ok(())
+    }
+
+    fn state(&self) -> Result<State, GroupError> {
+        Ok(State::default())
+    }
+}
+
+#[tokio::test]
+async fn a_batch_with_one_unknown_outcome_does_not_claim_that_nothing_changed() {
+    let (group, mut proposals) = mpsc::channel(1);
+    let (handlers, _) = Handlers::start(|_| Arc::new(ScriptedGroup(group)));
+    let import = cases().into_iter().find_map(|case| match case.way {
+        Way::Http(request) if case.operation == "importConfigs" => Some(request),
+        _ => None,
+    });
+    let import = import.expect("a case");
+
+    let decide = async {
+        let first = proposals.recv().await.expect("a proposal");
+        let second = proposals.recv().await.expect("a proposal");
+        drop(first.send(Err(GroupError::Unavailable("no leader".to_owned()))));
+        drop(second.send(Err(GroupError::Unknown("timed out".to_owned()))));
+    };
+    let (answer, ()) = tokio::join!(import.ask(handlers.router.clone()), decide);
+    assert_eq!(answer.expect("an answer").status, 504);
+}
+
+#[tokio::test]
+async fn a_write_whose_client_hangs_up_has_one_entry_with_its_real_outcome() {
+    let (group, mut proposals) = mpsc::channel(1);
+    let (handlers, _) = Handlers::start(|_| Arc::new(ScriptedGroup(group)));
+
+    let publish = HttpRequest::new("POST", "/nacos/v1/cs/configs?dataId=c&group=g&content=1");
+    let decision = tokio::select! {
+        _ = publish.ask(handlers.router.clone()) => panic!("answered without a decision"),
+        decision = proposals.recv() => decision.expect("a proposal"),
+    };
+    drop(decision.send(Ok(Reply::Done)));
+
+    let trail = HttpRequest::new("GET", "/roster/v1/access/audit");
+    let entries = until("the audit entry", DEADLINE, async || {
+        let answer = trail.ask(handlers.router.clone()).await.expect("an answer");
+        let entries = parsed(&answer.text())["changes"].as_array()?.clone();
+        (!entries.is_empty()).then_some(entries)
+    })
+    .await;
+    let statuses = Vec::from_iter(entries.iter().map(|entry| &entry["status"]));
+    assert_eq!(statuses, [200]);
 }

@@ -425,7 +425,7 @@ impl Context {
 
     /// Authorizes a persistent change, and makes it with [`Writer::apply`].
     pub async fn apply(&self, change: Proposal) -> Result<Reply, AuthError> {
-        self.authorize(&change)?;
+        self.authorize(change.target())?;
         self.writer().apply(change).await
     }
 

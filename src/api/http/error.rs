@@ -411,7 +411,6 @@ impl From<BatchError> for ApiError {
     fn from(error: BatchError) -> Self {
         match error {
             BatchError::Auth(error) => error.into(),
-            BatchError::Group(error) => error.into(),
             BatchError::Budget(error) => error.into(),
             BatchError::NoNamespace(id) => {
                 Self::not_found(ErrorCode::NamespaceNotFound).with("namespace", id)

@@ -198,7 +198,7 @@ impl Distro {
     ) -> bool {
         let is_lost = |number: RecordNo| match self.orphans.get(number) {
             Some(lease) => lease.cause != LeaseCause::Closed(CloseReason::StreamEnded),
-            None => members.is_unreachable(self.records.get(number).owner()),
+            None => members.is_out_of_contact(self.records.get(number).owner()),
         };
 
         let others = registry.overlapping(service, &own.client.id, own.instances());

@@ -496,7 +496,7 @@ impl Members {
     }
 
     /// Whether `incarnation` is a member, and its link is broken or its contact is not current.
-    pub(crate) fn is_unreachable(&self, incarnation: Incarnation) -> bool {
+    pub(crate) fn is_out_of_contact(&self, incarnation: Incarnation) -> bool {
         self.with_incarnation(incarnation).is_some_and(|member| {
             !member.progress.is_linked() || member.contact() != Contact::Current
         })

@@ -214,19 +214,22 @@ impl ServiceView {
         self.record.as_ref()?.metadata.protect_threshold
     }
 
+    /// The settings of the service.
+    pub fn metadata(&self) -> ServiceMetadata {
+        let record = self.record.as_ref();
+        record.map_or_else(ServiceMetadata::default, |record| record.metadata.clone())
+    }
+
     /// The kind and the settings of the service, with the settings of each cluster that has a
     /// visible instance.
     pub fn detail(&self) -> ServiceDetail {
-        let record = self.record.as_deref();
         let names: BTreeSet<CompactString> = self
             .visible()
             .map(|(_, instance)| instance.cluster.clone())
             .collect();
         ServiceDetail {
             ephemeral: self.ephemeral,
-            metadata: record
-                .map(|record| record.metadata.clone())
-                .unwrap_or_default(),
+            metadata: self.metadata(),
             clusters: names
                 .into_iter()
                 .map(|name| (name.clone(), self.settings(&name)))

@@ -98,7 +98,7 @@ impl Watched {
                     .get_mut(&service.key)
                     .expect("a service is sent before its changes");
                 if settings {
-                    known.metadata = view.detail().metadata;
+                    known.metadata = view.metadata();
                 }
                 for address in instances {
                     match view.instance(&address) {

@@ -1,11 +1,11 @@
 ## Entries of the audit trail
 
-refused-times = refused { $count } times: { $asked }
-refused = refused: { $asked }
-failed-or-unknown = failed, or unknown: { $asked }
-no-visible-change = no visible change: { $asked }
-nothing = nothing
-entries-missing = entries that could not be written: { $count }
+audit-rejected-repeatedly = refused { $count } times: { $asked }
+audit-rejected = refused: { $asked }
+audit-outcome-unknown = failed, or unknown: { $asked }
+audit-no-visible-change = no visible change: { $asked }
+audit-no-value = nothing
+audit-entries-missing = entries that could not be written: { $count }
 
 ## Single sign-on. Nacos clients show the errors about tokens, so these begin like those of Nacos.
 

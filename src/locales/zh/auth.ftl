@@ -1,11 +1,11 @@
 ## Entries of the audit trail
 
-refused-times = 被拒绝 { $count } 次：{ $asked }
-refused = 被拒绝：{ $asked }
-failed-or-unknown = 失败或结果未知：{ $asked }
-no-visible-change = 没有可见的变化：{ $asked }
-nothing = 无
-entries-missing = 有 { $count } 条记录未能写入
+audit-rejected-repeatedly = 被拒绝 { $count } 次：{ $asked }
+audit-rejected = 被拒绝：{ $asked }
+audit-outcome-unknown = 失败或结果未知：{ $asked }
+audit-no-visible-change = 没有可见的变化：{ $asked }
+audit-no-value = 无
+audit-entries-missing = 有 { $count } 条记录未能写入
 
 ## Single sign-on. Nacos clients show the errors about tokens, so these begin like those of Nacos.
 

@@ -49,12 +49,9 @@ pub struct ImportReport {
 /// Why a batch failed. Nothing was changed, unless the error says so.
 #[derive(Debug, Error)]
 pub enum BatchError {
-    /// The caller is not authenticated, or lacks a permission.
+    /// The caller lacks a permission, or the Raft group could not do a read or a write.
     #[error(transparent)]
     Auth(#[from] AuthError),
-    /// The Raft group could not do a read or a write.
-    #[error(transparent)]
-    Group(#[from] GroupError),
     /// The request has no memory for its configs.
     #[error(transparent)]
     Budget(#[from] BudgetError),
@@ -69,9 +66,15 @@ pub enum BatchError {
     Rejected(usize, usize, NodeError),
 }
 
+impl From<GroupError> for BatchError {
+    fn from(error: GroupError) -> Self {
+        Self::Auth(error.into())
+    }
+}
+
 impl From<NodeError> for BatchError {
     fn from(error: NodeError) -> Self {
-        Self::Group(error.into())
+        GroupError::from(error).into()
     }
 }
 

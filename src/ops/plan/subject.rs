@@ -221,7 +221,7 @@ impl Snapshot {
             return;
         }
 
-        let settings = view.detail().metadata;
+        let settings = view.metadata();
         self.set("ephemeral", &view.ephemeral);
         self.set_optional("protectThreshold", settings.protect_threshold);
         self.add_metadata(&settings.metadata);

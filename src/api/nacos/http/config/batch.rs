@@ -107,7 +107,6 @@ impl From<BatchError> for NacosError {
     fn from(error: BatchError) -> Self {
         match error {
             BatchError::Auth(error) => error.into(),
-            BatchError::Group(error) => error.into(),
             BatchError::Budget(error) => error.into(),
             BatchError::NoNamespace(_) | BatchError::Invalid(_) => Self::validation(error),
             BatchError::Rejected(..) => Self::Refused(
