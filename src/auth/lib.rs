@@ -20,7 +20,6 @@
 mod admin_reset;
 mod anonymous;
 pub mod audit;
-mod audited_values;
 mod first_admin;
 mod identities;
 mod jwt_crypto;
@@ -29,6 +28,7 @@ mod password;
 mod permission_check;
 mod refusals;
 mod revocation;
+pub mod shown_values;
 mod token;
 mod user_clients;
 mod writer;

@@ -28,7 +28,7 @@ use serde_json::Value;
 use crate::{
     AuthError, Principal,
     audit::{AuditEntry, differences, short_params},
-    audited_values::{hide_passwords, read_value},
+    shown_values::{audited_value, hide_passwords},
 };
 
 /// Changes above this size gain nothing from sharing a write to the disk.
@@ -294,9 +294,10 @@ impl WriteRequest {
 
         // Of several instances, the first one stands for all.
         let key = description.keys.first();
-        let before = read_value(authorizer, key);
+        let read = || key.and_then(|key| audited_value(authorizer, key)).into();
+        let before = read();
         let result = self.commit(Command::audited(change, record), slots).await;
-        (entry.before, entry.after) = differences(before, read_value(authorizer, key));
+        (entry.before, entry.after) = differences(before, read());
 
         if result.is_err() {
             // This entry shows why the request has failed.

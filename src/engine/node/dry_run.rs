@@ -129,6 +129,11 @@ impl DryRun {
         &self.configs
     }
 
+    /// The services that were loaded, after the changes so far.
+    pub fn views(&self) -> &Views {
+        self.registry.views()
+    }
+
     /// A service after the changes so far, without its subscribers. Empty if it does not exist.
     pub fn service(&self, service: &ServiceKey) -> ServiceView {
         match self.registry.views().find(service) {

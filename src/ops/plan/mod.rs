@@ -24,7 +24,7 @@ use roster_model::{
 };
 use roster_schema::{
     ChangeAuthor, ConfigVersion, ErrorResponse, MergeOutcome, PlanAction, PlanStep, PlannedChange,
-    RemoveConfigParams, RestoreConfigRequest, StepPlan, endpoints,
+    RemoveConfigParams, RestoreConfigRequest, StepPlan, ValueKind, endpoints,
 };
 
 use self::{
@@ -167,9 +167,13 @@ impl Planner {
         for proposal in change.proposals {
             let mut subjects = Subject::all_of(&proposal, self.run.configs());
             for (service, address) in &change.host_instances {
-                subjects.push(Subject::Instance(service.clone(), address.clone()));
+                let key = CommittedKey::Override(service.clone(), address.clone());
+                subjects.extend(Subject::of_key(key));
             }
-            let is_instance = matches!(subjects.first(), Some(Subject::Instance(..)));
+            let is_instance = matches!(
+                subjects.first(),
+                Some(Subject::Stored(_, (ValueKind::Instance, _)))
+            );
             self.record(&mut step, subjects, |run| match run.propose(proposal) {
                 Ok(false) if is_instance => Some(NO_INSTANCES.to_owned()),
                 Ok(_) => None,
@@ -297,7 +301,8 @@ impl Planner {
             if action != PlanAction::Remove {
                 change.fields = before.changed_fields(&after);
             }
-            if let Subject::Access(key, _) = &subject
+            if let Subject::Stored(key, _) = &subject
+                && access::kind_and_name(key).is_some()
                 && action != PlanAction::Keep
             {
                 self.access_keys.insert(key.clone());

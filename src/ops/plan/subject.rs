@@ -6,11 +6,11 @@ use std::{
 };
 
 use compact_str::CompactString;
+use roster_auth::shown_values::{ShownValues, flatten};
 use roster_engine::{configs::Configs, description::Description, node::DryRun, registry::address};
 use roster_model::{
-    Address, Audience, ClientId, CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation,
-    Fingerprint, HealthChecker, HostKey, HostPort, Metadata, Millis, Proposal, Selector,
-    ServiceKey,
+    ClientId, CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation, Fingerprint,
+    HealthChecker, HostPort, Millis, Proposal, ServiceKey,
 };
 use roster_schema::{FieldChange, ValueKind};
 
@@ -23,15 +23,8 @@ pub(super) enum Subject {
     Config(ConfigKey, CompactString),
     /// The instance that this client has registered.
     Registration(ServiceKey, ClientId),
-    /// The instance at an address, whoever has registered it.
-    Instance(ServiceKey, Address),
-    /// The maintenance of a host.
-    Maintenance(HostKey),
-    Service(ServiceKey),
-    Cluster(ServiceKey, CompactString),
-    Namespace(CompactString),
-    /// A user, a role, a permission or the like, with its kind and its name in a plan.
-    Access(CommittedKey, (ValueKind, String)),
+    /// Any other value, with its kind and its name in a plan.
+    Stored(CommittedKey, (ValueKind, String)),
 }
 
 /// A value at one moment. It lacks what changes by itself, such as health.
@@ -62,24 +55,34 @@ impl Subject {
     }
 
     /// `None` for the kinds of values that have no plans.
-    fn of_key(key: CommittedKey) -> Option<Self> {
-        Some(match key {
-            CommittedKey::Config(key, gray) => Self::Config(key, gray),
+    pub(super) fn of_key(key: CommittedKey) -> Option<Self> {
+        let shown = match &key {
+            CommittedKey::Config(key, gray) => {
+                return Some(Self::Config(key.clone(), gray.clone()));
+            }
             CommittedKey::Instance(service, ip, port) => {
-                Self::Registration(service, ClientId::persistent(&ip, port))
+                return Some(Self::Registration(
+                    service.clone(),
+                    ClientId::persistent(ip, *port),
+                ));
             }
             CommittedKey::Override(service, address) | CommittedKey::Drained(service, address) => {
-                Self::Instance(service, address)
+                let name = format!("{} {}", service.full_name(), address.host_port());
+                (ValueKind::Instance, name)
             }
-            CommittedKey::Maintenance(host) => Self::Maintenance(host),
-            CommittedKey::Service(service) => Self::Service(service),
-            CommittedKey::Cluster(service, cluster) => Self::Cluster(service, cluster),
-            CommittedKey::Namespace(id) => Self::Namespace(id),
-            key => {
-                let shown = access::kind_and_name(&key)?;
-                Self::Access(key, shown)
-            }
-        })
+            CommittedKey::Maintenance(host) => (
+                ValueKind::Maintenance,
+                format!("{} {}", host.namespace, host.ip),
+            ),
+            CommittedKey::Service(service) => (ValueKind::Service, service.full_name()),
+            CommittedKey::Cluster(service, cluster) => (
+                ValueKind::Cluster,
+                format!("{} {cluster}", service.full_name()),
+            ),
+            CommittedKey::Namespace(id) => (ValueKind::Namespace, id.to_string()),
+            key => access::kind_and_name(key)?,
+        };
+        Some(Self::Stored(key, shown))
     }
 
     pub(super) fn of_config(config: &Config) -> Self {
@@ -88,65 +91,59 @@ impl Subject {
 
     pub(super) fn service(&self) -> Option<&ServiceKey> {
         match self {
-            Self::Registration(service, _)
-            | Self::Instance(service, _)
-            | Self::Service(service)
-            | Self::Cluster(service, _) => Some(service),
-            Self::Config(..) | Self::Maintenance(_) | Self::Namespace(_) | Self::Access(..) => None,
+            Self::Registration(service, _) => Some(service),
+            Self::Stored(key, _) => key.service(),
+            Self::Config(..) => None,
         }
     }
 
     pub(super) fn kind_and_name(&self) -> (ValueKind, String) {
-        let service = self
-            .service()
-            .map(ServiceKey::full_name)
-            .unwrap_or_default();
         match self {
             Self::Config(key, gray) if gray.is_empty() => (ValueKind::Config, key.to_string()),
             Self::Config(key, gray) => (ValueKind::GrayRelease, format!("{key} {gray}")),
-            Self::Registration(_, client) => {
+            Self::Registration(service, client) => {
                 let (ip, port) = client.host_port();
                 let address = HostPort {
                     host: ip.into(),
                     port,
                 };
-                (ValueKind::Instance, format!("{service} {address}"))
+                (
+                    ValueKind::Instance,
+                    format!("{} {address}", service.full_name()),
+                )
             }
-            Self::Instance(_, address) => (
-                ValueKind::Instance,
-                format!("{service} {}", address.host_port()),
-            ),
-            Self::Maintenance(host) => (
-                ValueKind::Maintenance,
-                format!("{} {}", host.namespace, host.ip),
-            ),
-            Self::Service(_) => (ValueKind::Service, service),
-            Self::Cluster(_, cluster) => (ValueKind::Cluster, format!("{service} {cluster}")),
-            Self::Namespace(id) => (ValueKind::Namespace, id.to_string()),
-            Self::Access(_, shown) => shown.clone(),
+            Self::Stored(_, shown) => shown.clone(),
         }
     }
 
     /// The value as it is in the dry run now. `None` if it does not exist.
     pub(super) fn read(&self, run: &DryRun) -> Option<Snapshot> {
-        let mut snapshot = Snapshot::default();
-        match self {
-            Self::Config(key, gray) => snapshot.add_config(run.configs().get(key, gray)?),
+        let key = match self {
+            Self::Config(key, gray) => CommittedKey::Config(key.clone(), gray.clone()),
             Self::Registration(service, client) => {
-                snapshot.add_instance(run, service, &address(&run.published(service, client)?));
+                CommittedKey::Override(service.clone(), address(&run.published(service, client)?))
             }
-            Self::Instance(service, address) => snapshot.add_instance(run, service, address),
-            Self::Maintenance(host) => snapshot.add_maintenance(run, host),
-            Self::Service(service) => snapshot.add_service(run, service),
-            Self::Cluster(service, cluster) => snapshot.add_cluster(run, service, cluster),
-            Self::Namespace(id) => {
-                let key = CommittedKey::Namespace(id.clone());
-                if let CommittedValue::Namespace(namespace) = run.state().get(&key)? {
-                    snapshot.set("name", &namespace.name);
-                    snapshot.set_optional("description", namespace.description);
-                }
+            Self::Stored(key, _) => key.clone(),
+        };
+        let values = ShownValues {
+            state: run.state(),
+            configs: run.configs(),
+            views: run.views(),
+        };
+
+        let mut snapshot = Snapshot {
+            fields: flatten(&values.get(&key).unwrap_or_default()),
+            ..Snapshot::default()
+        };
+        snapshot.fields.remove("healthy");
+        match &key {
+            CommittedKey::Config(key, gray) => {
+                snapshot.config = run.configs().get(key, gray).cloned()
             }
-            Self::Access(key, _) => snapshot.add_access(run.state().get(key)?),
+            CommittedKey::Cluster(service, cluster) => {
+                snapshot.checker = Some(run.service(service).settings(cluster).checker);
+            }
+            key => snapshot.add(run.state().get(key)),
         }
         (!snapshot.fields.is_empty()).then_some(snapshot)
     }
@@ -157,116 +154,24 @@ impl Snapshot {
         self.fields.insert(name.to_owned(), value.to_string());
     }
 
-    fn set_optional(&mut self, name: &str, value: Option<impl ToString>) {
-        if let Some(value) = value {
-            self.set(name, &value);
-        }
-    }
-
-    fn add_metadata(&mut self, metadata: &Metadata) {
-        for (key, value) in metadata.iter() {
-            self.set(&format!("metadata.{key}"), &value);
-        }
-    }
-
-    fn add_config(&mut self, config: &Config) {
-        let attributes = &config.attributes;
-        self.set("format", &attributes.format.name());
-        self.set_optional("description", attributes.description.as_ref());
-        self.set_optional("app", attributes.app.as_ref());
-        self.set_optional("tags", attributes.tags.as_ref());
-        if let Audience::Beta(addresses) = &config.audience {
-            self.set("grayIps", addresses);
-        }
-        self.config = Some(config.clone());
-    }
-
-    fn add_instance(&mut self, run: &DryRun, service: &ServiceKey, address: &Address) {
-        // An override may wait for its instance, or have the values that the instance has anyway.
-        let key = CommittedKey::Override(service.clone(), address.clone());
-        if let Some(CommittedValue::Override { value, .. }) = run.state().get(&key) {
-            self.set_optional("weight", value.weight);
-            self.set_optional("enabled", value.enabled);
-            self.add_metadata(&value.metadata);
-            let names = Vec::from_iter(self.fields.keys().cloned());
-            self.set("overrides", &names.join(", "));
-        }
-
-        let view = run.service(service);
-        if let Some((_, instance)) = view.instance(address) {
-            self.set("cluster", &instance.cluster);
-            self.set("weight", &instance.weight);
-            self.set("enabled", &instance.enabled);
-            self.add_metadata(&instance.metadata);
-            if view.is_drained(address) {
-                self.set("drained", &true);
-            }
-        }
-    }
-
-    fn add_maintenance(&mut self, run: &DryRun, host: &HostKey) {
-        let key = CommittedKey::Maintenance(host.clone());
-        if let Some(CommittedValue::Maintenance(maintenance)) = run.state().get(&key) {
-            let duration =
-                Duration::from_millis(maintenance.until.saturating_sub(maintenance.since));
-            self.set("reason", &maintenance.reason);
-            self.set("duration", &humantime::format_duration(duration));
-            self.maintenance_end = Some(maintenance.until);
-        }
-    }
-
-    fn add_service(&mut self, run: &DryRun, service: &ServiceKey) {
-        let view = run.service(service);
-        if !view.listed {
-            return;
-        }
-
-        let settings = view.metadata();
-        self.set("ephemeral", &view.ephemeral);
-        self.set_optional("protectThreshold", settings.protect_threshold);
-        self.add_metadata(&settings.metadata);
-        if let Selector::Label { expression, .. } = settings.selector {
-            self.set_optional("selector", expression);
-        }
-    }
-
-    fn add_cluster(&mut self, run: &DryRun, service: &ServiceKey, cluster: &CompactString) {
-        let settings = run.service(service).settings(cluster);
-        let kind = match &settings.checker {
-            HealthChecker::Tcp => "tcp",
-            HealthChecker::Http {
-                path,
-                expected_response_code,
-                ..
-            } => {
-                self.set("path", path);
-                self.set("expectedResponseCode", expected_response_code);
-                "http"
-            }
-            HealthChecker::Mysql { .. } => "mysql",
-            HealthChecker::None => "none",
-        };
-        self.set("check", &kind);
-        if !settings.use_instance_port {
-            self.set("port", &settings.check_port);
-        }
-
-        self.set_optional("intervalMillis", settings.pace.interval);
-        self.set_optional("timeoutMillis", settings.pace.timeout);
-        self.set_optional("failureThreshold", settings.pace.failures);
-        self.set_optional("successThreshold", settings.pace.recoveries);
-        self.add_metadata(&settings.metadata);
-        self.checker = Some(settings.checker);
-    }
-
-    fn add_access(&mut self, value: CommittedValue) {
+    /// Adds the fields of the kinds that the audit trail does not show, or shows in another way.
+    fn add(&mut self, value: Option<CommittedValue>) {
+        let Some(value) = value else { return };
         match value {
+            CommittedValue::Maintenance(maintenance) => {
+                let duration =
+                    Duration::from_millis(maintenance.until.saturating_sub(maintenance.since));
+                self.set("reason", &maintenance.reason);
+                self.set("duration", &humantime::format_duration(duration));
+                self.maintenance_end = Some(maintenance.until);
+            }
             CommittedValue::User(user) => {
                 self.set("name", &user.name);
                 self.passwords = Some(user.into());
             }
             CommittedValue::RoleMember(member) => self.set("role", &member.role),
             CommittedValue::Permission(permission) => {
+                self.fields.clear();
                 self.set("action", &permission.action.text());
             }
             CommittedValue::Revocation(revocation) => {
