@@ -20,8 +20,8 @@ use roster_engine::{
     registry::{DrainMark, ServiceView, Subscription, address},
 };
 use roster_model::{
-    Address, HostKey, HybridTime, Maintenance, MaintenanceOperation, MetadataOperation, Millis,
-    Proposal, ServiceKey,
+    Address, HostKey, HybridTime, Instance, Maintenance, MaintenanceOperation, MetadataOperation,
+    Millis, Proposal, ServiceKey,
 };
 use roster_wire::{
     peer::{MemberState, encode_service},
@@ -211,18 +211,28 @@ fn served_clusters(view: &ServiceView) -> BTreeSet<CompactString> {
         .collect()
 }
 
-/// Whether a list that the drain had emptied in `earlier` may have another instance in `current`.
-/// False if the drain was renewed after that.
-fn is_refilled(drain: &ActiveDrain, earlier: &ServiceView, current: &ServiceView) -> bool {
-    let has_changed = current.revision != earlier.revision
-        && mark_of(current, drain).is_some_and(|mark| !is_last_change(mark, current));
-    if !has_changed {
-        return false;
-    }
+/// Like [`served_clusters`], but only of the instances that were registered before the time `at`.
+fn clusters_served_before(view: &ServiceView, at: HybridTime) -> BTreeSet<CompactString> {
+    let is_older = |instance: &Instance| {
+        view.publisher_at(&address(instance))
+            .is_none_or(|publisher| publisher.publication.published < at)
+    };
+    view.visible()
+        .filter(|(_, instance)| view.serves(instance) && is_older(instance))
+        .map(|(_, instance)| instance.cluster.clone())
+        .collect()
+}
 
-    let earlier_clusters = served_clusters(earlier);
-    !earlier_clusters.contains(&drain.address.cluster)
-        && !served_clusters(current).is_subset(&earlier_clusters)
+/// Whether a list that the drain had emptied may have another instance in `current`. `earlier` are
+/// the clusters that had instances then. False if the drain was renewed after that.
+fn is_refilled(
+    drain: &ActiveDrain,
+    earlier: &BTreeSet<CompactString>,
+    current: &ServiceView,
+) -> bool {
+    !earlier.contains(&drain.address.cluster)
+        && mark_of(current, drain).is_some_and(|mark| !is_last_change(mark, current))
+        && !served_clusters(current).is_subset(earlier)
 }
 
 /// The Raft proposal that drains an instance as of `at`, or undrains it if `at` is `None`.
@@ -389,13 +399,17 @@ impl<'a> Drains<'a> {
             Some(chosen) => chosen,
             None => self.default_grace(drains)?,
         };
-        let mut report = self.wait_for_all(writer, drains, deadline).await?;
+        // A service may have been refilled already, while the drains were being committed.
+        let served =
+            self.clusters_of(drains, |view, drain| clusters_served_before(view, drain.at))?;
+        let mut report = self.wait_for_all(writer, drains, served, deadline).await?;
 
         // Give calls that are under way their grace period. Without instances there are none.
         while report.drained && !drains.is_empty() {
             let drains_before_grace = drains.to_vec();
             tokio::time::sleep(grace).await;
-            report = self.wait_for_all(writer, drains, deadline).await?;
+            let served = self.clusters_of(drains, |view, _| served_clusters(view))?;
+            report = self.wait_for_all(writer, drains, served, deadline).await?;
 
             // An instance that has registered again meanwhile got a new drain from `wait_for_all`,
             // which needs its own grace period.
@@ -531,28 +545,37 @@ impl<'a> Drains<'a> {
         Ok(None)
     }
 
-    /// Waits for one drain after the other, at most until `deadline`. Returns the report of the
-    /// first that is incomplete, or else that of the last.
+    /// The clusters that `select` finds in the service of each drain.
+    fn clusters_of(
+        self,
+        drains: &[ActiveDrain],
+        select: fn(&ServiceView, &ActiveDrain) -> BTreeSet<CompactString>,
+    ) -> Result<Vec<BTreeSet<CompactString>>, NodeError> {
+        let clusters = drains.iter().map(|drain| {
+            let found = self.ops.service(&drain.service)?;
+            Ok(found.map_or_else(BTreeSet::new, |(_, view)| select(&view, drain)))
+        });
+        clusters.collect()
+    }
+
+    /// Waits for one drain after the other, at most until `deadline`. `served` has the clusters
+    /// with instances for each. Returns the report of the first that is incomplete, or else that of
+    /// the last.
     async fn wait_for_all(
         self,
         writer: &Writer,
         drains: &mut [ActiveDrain],
+        served: Vec<BTreeSet<CompactString>>,
         deadline: Instant,
     ) -> Result<DrainReport, OpsError> {
         let mut report = DrainReport {
             drained: true,
             ..DrainReport::default()
         };
-        let mut views_at_start = Vec::new();
-        for drain in &*drains {
-            views_at_start.push(self.ops.service(&drain.service)?);
-        }
-
-        for (drain, at_start) in drains.iter_mut().zip(views_at_start) {
+        for (drain, earlier) in drains.iter_mut().zip(served) {
             // Nobody has watched this service during the waits for the others. Its subscribers may
             // have acknowledged an empty list meanwhile, and ignored it.
-            if let Some((_, earlier)) = at_start
-                && let Some((_, current)) = self.ops.service(&drain.service)?
+            if let Some((_, current)) = self.ops.service(&drain.service)?
                 && is_refilled(drain, &earlier, &current)
             {
                 self.renew(writer, drain).await?;
