@@ -39,6 +39,21 @@ groups:
     annotations:
       summary: "{{ $labels.instance }} has been overloaded for 2 min"
       description: roster doctor names the heaviest callers. Slow them down, or give the node more CPU.
+  - alert: RosterLimitNear
+    expr: roster_limit_usage_ratio >= 0.8
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "the limit {{ $labels.limit }} of {{ $labels.instance }} is at {{ $value | humanizePercentage }}"
+      description: At the limit, new work is rejected. roster doctor names the largest holder, and the setting to raise.
+  - alert: RosterShedsLoad
+    # A burst may begin and end between two scrapes of the gauge.
+    expr: sum without (budget) (rate(roster_refused_messages_total{budget="node"}[5m])) > 0 or rate(roster_shed_connections_total[5m]) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has been rejecting or disconnecting a caller for 10 min"
+      description: The caller holds more than its share of max_inflight_bytes. roster doctor names it.
   - alert: RosterMemberDown
     expr: max by (job) (roster_peers{state="down"}) > 0
     for: 2m

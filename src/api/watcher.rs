@@ -24,6 +24,7 @@ pub(crate) async fn authorize(
     let principal = authorizer
         .authenticate(credentials, connection.peer().ip())
         .await;
+    connection.memory().charge_to(&principal.quota_key());
 
     match principal.authorize(OperationId::WatchServices, AccessTarget::Server) {
         Ok(_) => Ok(principal),

@@ -55,6 +55,9 @@ const GAP_STATUS: u16 = 507;
 /// newest of them.
 const TRIM_OPERATION: &str = "trim";
 
+/// The member of `request` that marks the failed logins of a user that exists.
+pub(crate) const USER_EXISTS: &str = "userExists";
+
 /// A change, or refused requests of one kind within a minute.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
@@ -240,9 +243,11 @@ impl AuditEntry {
     }
 
     /// Whose quota in the trail the entry uses: that of its user and operation. All refusals of a
-    /// user share one quota.
+    /// user share one quota. The failed logins of each existing user have their own.
     fn into_retention_key(self) -> (Option<CompactString>, Option<CompactString>) {
-        if self.status == 403 {
+        if self.status == 403 && self.request[USER_EXISTS] == true {
+            (Some(self.target), None)
+        } else if self.status == 403 {
             (self.user, None)
         } else {
             (self.user, Some(self.operation))

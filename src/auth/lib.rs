@@ -56,7 +56,7 @@ use roster_engine::{
 use roster_model::{
     ANONYMOUS_ROLE, AccessOperation, Millis, Permission, Proposal, TokenId, TokenKeys, User, limits,
 };
-use roster_runtime::Runtime;
+use roster_runtime::{Level, Runtime};
 use thiserror::Error;
 use token::VerifiedTokens;
 pub use token::{ANNOUNCED_LIFETIME, KEY_BYTES, LIFETIME, TokenError, verify};
@@ -316,6 +316,11 @@ impl Authorizer {
         })
     }
 
+    /// The level of the caller with the most persistent writes in progress.
+    pub fn write_level(&self) -> Option<Level> {
+        self.scheduler.slots.fullest()
+    }
+
     /// Whether authentication is off, only observed, or enforced on this node.
     pub fn mode(&self) -> AuthMode {
         self.mode
@@ -363,7 +368,15 @@ impl Authorizer {
             && self.mode != AuthMode::Off
         {
             let login = Box::pin(self.check_login(user, password, address)).await;
-            return self.principal(address, || login.map(|(session, _)| session));
+            let is_guess =
+                matches!(login, Err(AuthError::NoLogin)) && self.rules().password(user).is_some();
+            let principal = self.principal(address, || login.map(|(session, _)| session));
+            // Any request can try a password, and its own refusal does not name the user.
+            if is_guess {
+                let target = AccessTarget::Account(user.into());
+                self.note_refusal(&AuthError::NoLogin, OperationId::Login, &target, &principal);
+            }
+            return principal;
         }
 
         let principal = self.authenticate_token(credentials, address);
@@ -558,20 +571,28 @@ impl Authorizer {
             self.require_current_users()?;
         }
 
-        self.refusals.note(
-            self.runtime.clock().now(),
-            &error,
-            operation,
-            target,
-            sender.address,
-            sender.is_interactive,
-        );
+        self.note_refusal(&error, operation, target, sender);
 
         if self.mode == AuthMode::On {
             Err(error)
         } else {
             Ok(())
         }
+    }
+
+    fn note_refusal(
+        &self,
+        why: &AuthError,
+        operation: OperationId,
+        target: &AccessTarget,
+        sender: &Principal,
+    ) {
+        let now = self.runtime.clock().now();
+        let mut refusal = Refusal::new(now, why, operation, target, sender.address);
+        refusal.is_interactive = sender.is_interactive;
+        refusal.is_guess = operation == OperationId::Login
+            && matches!(target, AccessTarget::Account(name) if self.rules().password(name).is_some());
+        self.refusals.note(refusal);
     }
 
     /// Waits until this node knows the users of its cluster. There is no timeout.

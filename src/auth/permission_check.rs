@@ -102,6 +102,12 @@ impl Principal {
             })
     }
 
+    /// Whether the sender may perform `action` on any service or config at all.
+    pub fn may_any(&self, action: Action) -> bool {
+        self.may_some(action, ResourceKind::Services, None)
+            || self.may_some(action, ResourceKind::Configs, None)
+    }
+
     /// Whether the sender may read at least a part of the services or configs (`kind`) in
     /// `namespace`, or in any namespace for `None`. For hiding namespaces and pages in which the
     /// sender could see nothing.
@@ -136,9 +142,12 @@ impl Principal {
         operation: OperationId,
         value: T,
     ) -> Result<Authorized<T>, AuthError> {
-        if let Err(error) = self.decide(operation, &value) {
-            self.authorizer
-                .refuse_if_enforced(error, operation, &value.target(), self)?;
+        let implied = self.session().and_then(|_| value.implied_operation());
+        for operation in [operation].into_iter().chain(implied) {
+            if let Err(error) = self.decide(operation, &value) {
+                self.authorizer
+                    .refuse_if_enforced(error, operation, &value.target(), self)?;
+            }
         }
         Ok(Authorized { value })
     }
@@ -187,15 +196,11 @@ impl Principal {
     pub fn require_some_permission(&self, operation: OperationId) -> Result<(), AuthError> {
         self.require_login(operation)?;
 
-        let may_some = |action| {
-            self.may_some(action, ResourceKind::Services, None)
-                || self.may_some(action, ResourceKind::Configs, None)
-        };
         let is_possible = match operation.need() {
-            Need::Read(_) => may_some(Action::Read),
-            Need::Write(_) => may_some(Action::Write),
+            Need::Read(_) => self.may_any(Action::Read),
+            Need::Write(_) => self.may_any(Action::Write),
             // The steps of a plan need the permissions of their changes.
-            Need::Login if operation == OperationId::PlanChanges => may_some(Action::Write),
+            Need::Login if operation == OperationId::PlanChanges => self.may_any(Action::Write),
             Need::Admin => self.is_admin(),
             Need::Nothing | Need::Login | Need::OwnAccount => true,
         };

@@ -1,6 +1,10 @@
 //! Remembers which requests were refused, so that an operator sees which clients lack a permission.
 
-use std::{cmp::Reverse, collections::BTreeMap, net::IpAddr};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, btree_map::Entry},
+    net::{IpAddr, Ipv4Addr},
+};
 
 use compact_str::CompactString;
 use parking_lot::Mutex;
@@ -8,10 +12,15 @@ use roster_engine::acl::{AccessTarget, Account, OperationId};
 use roster_model::{Millis, Now, Tick};
 use serde_json::{Value, json};
 
-use crate::{AuthError, audit::AuditEntry};
+use crate::{
+    AuthError,
+    audit::{AuditEntry, USER_EXISTS},
+};
 
 /// The maximum number of different refusals that are remembered.
 const MAX_REFUSALS: usize = 1_000;
+/// The target of the refusals that were merged to make room.
+const OTHER_TARGETS: &str = "other targets";
 /// A refusal that repeats is logged once in this time.
 const LOG_PAUSE: Millis = 60_000;
 
@@ -24,10 +33,12 @@ pub struct Refusal {
     pub operation: OperationId,
     /// What it was for.
     pub target: String,
-    /// Address of the client.
+    /// Address of the client. Unspecified if refusals from several were merged.
     pub from: IpAddr,
     /// Whether a person sent all of them, with a browser or the command line.
     pub is_interactive: bool,
+    /// Whether they were failed logins of a user that exists.
+    pub is_guess: bool,
     /// How many there were.
     pub count: u64,
     /// Wall clock time of the last one, in milliseconds since 1970.
@@ -39,6 +50,43 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// One request, refused at `now`.
+    pub(super) fn new(
+        now: Now,
+        why: &AuthError,
+        operation: OperationId,
+        target: &AccessTarget,
+        from: IpAddr,
+    ) -> Self {
+        Self {
+            why: why.clone(),
+            operation,
+            target: target.to_string(),
+            from,
+            is_interactive: false,
+            is_guess: false,
+            count: 1,
+            last: now.wall,
+            last_tick: now.tick,
+            logged_at: now.tick,
+            audited_count: 0,
+        }
+    }
+
+    /// Counts the requests of `other` too.
+    fn add(&mut self, other: &Self) {
+        self.count += other.count;
+        self.audited_count += other.audited_count;
+        self.last = self.last.max(other.last);
+        self.last_tick = self.last_tick.max(other.last_tick);
+        // It counts as interactive only if a person sent every one of these requests.
+        self.is_interactive &= other.is_interactive;
+        self.is_guess |= other.is_guess;
+        if self.from != other.from {
+            self.from = Ipv4Addr::UNSPECIFIED.into();
+        }
+    }
+
     fn log(&self) {
         tracing::warn!(
             from = %self.from,
@@ -56,7 +104,15 @@ impl Refusal {
 type RefusalKey = (IpAddr, &'static str, String, String);
 
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<BTreeMap<RefusalKey, Refusal>>);
+pub(super) struct Refusals(Mutex<RefusalTable>);
+
+#[derive(Default)]
+struct RefusalTable {
+    recent: BTreeMap<RefusalKey, Refusal>,
+    /// Those that had to leave `recent`, by operation and target. Only guesses keep their target,
+    /// so there is one entry for each operation and for each user.
+    merged: BTreeMap<(&'static str, String), Refusal>,
+}
 
 /// The user who was denied. `None` if the request was refused for another reason than a missing
 /// permission.
@@ -68,76 +124,77 @@ fn denied_user(why: &AuthError) -> Option<Account> {
     }
 }
 
-/// Frees one place in the full table: forgets the oldest refusal of the caller that has the most,
-/// so that one caller cannot push out the refusals of others. Returns the address and the user of
-/// that caller.
-fn make_room(table: &mut BTreeMap<RefusalKey, Refusal>) -> Option<(IpAddr, Option<Account>)> {
-    let mut callers = BTreeMap::new();
-    for (kind, refusal) in &*table {
-        let age = Reverse((refusal.last_tick, kind));
-        let (count, oldest) = callers
-            .entry((refusal.from, denied_user(&refusal.why)))
-            .or_insert((0, age));
-        *count += 1;
-        *oldest = age.max(*oldest);
+impl RefusalTable {
+    /// Frees one place in the full table: merges the oldest refusal of the caller that has the
+    /// most, so that one caller cannot push out the refusals of others. Returns the address and the
+    /// user of that caller.
+    fn make_room(&mut self) -> Option<(IpAddr, Option<Account>)> {
+        let mut callers = BTreeMap::new();
+        for (kind, refusal) in &self.recent {
+            let age = Reverse((refusal.last_tick, kind));
+            let (count, oldest) = callers
+                .entry((refusal.from, denied_user(&refusal.why)))
+                .or_insert((0, age));
+            *count += 1;
+            *oldest = age.max(*oldest);
+        }
+        let (caller, (_, Reverse((_, oldest)))) =
+            callers.into_iter().max_by_key(|(_, rank)| *rank)?;
+
+        let mut refusal = self.recent.remove(&oldest.clone())?;
+        if !refusal.is_guess {
+            refusal.target = OTHER_TARGETS.to_owned();
+        }
+        match self
+            .merged
+            .entry((refusal.operation.name(), refusal.target.clone()))
+        {
+            Entry::Vacant(entry) => drop(entry.insert(refusal)),
+            Entry::Occupied(entry) => {
+                let merged = entry.into_mut();
+                // The records must not blame one user for the requests of others.
+                if denied_user(&merged.why) != denied_user(&refusal.why) {
+                    merged.why = AuthError::NoLogin;
+                }
+                merged.add(&refusal);
+            }
+        }
+        Some(caller)
     }
-    let (caller, (_, Reverse((_, oldest)))) = callers.into_iter().max_by_key(|(_, rank)| *rank)?;
-    table.remove(&oldest.clone());
-    Some(caller)
 }
 
 impl Refusals {
     /// Counts a refused request together with equal earlier ones, for operators and the audit
-    /// trail. Logs it the first time, and then at most once a minute. If the table is full, an old
-    /// refusal is forgotten, and the new refusals of the caller that has filled the table are not
-    /// logged at first.
-    pub(super) fn note(
-        &self,
-        now: Now,
-        why: &AuthError,
-        operation: OperationId,
-        target: &AccessTarget,
-        from: IpAddr,
-        is_interactive: bool,
-    ) {
-        let target = target.to_string();
-        let key = (from, operation.name(), target.clone(), why.to_string());
+    /// trail. Logs it the first time, and then at most once a minute. The new refusals of a caller
+    /// that has filled the table are not logged at first, unless they are guesses.
+    pub(super) fn note(&self, new: Refusal) {
+        let key = (
+            new.from,
+            new.operation.name(),
+            new.target.clone(),
+            new.why.to_string(),
+        );
         let mut table = self.0.lock();
-        let is_new = !table.contains_key(&key);
 
-        // A caller that fills the table with ever new refusals must not fill the log, too.
-        let mut is_flooding = false;
-        if is_new && table.len() >= MAX_REFUSALS {
-            let heaviest_caller = make_room(&mut table);
-            is_flooding = heaviest_caller == Some((from, denied_user(why)));
-        }
+        let to_log = if let Some(refusal) = table.recent.get_mut(&key) {
+            refusal.add(&new);
+            let is_reminder_due = new.last_tick.since(refusal.logged_at) >= LOG_PAUSE;
+            is_reminder_due.then(|| {
+                refusal.logged_at = new.last_tick;
+                refusal.clone()
+            })
+        } else {
+            // A caller that fills the table with ever new refusals must not fill the log, too.
+            let is_flooding = table.recent.len() >= MAX_REFUSALS
+                && table.make_room() == Some((new.from, denied_user(&new.why)));
+            table.recent.insert(key, new.clone());
+            (!is_flooding || new.is_guess).then_some(new)
+        };
 
-        let refusal = table.entry(key).or_insert_with(|| Refusal {
-            why: why.clone(),
-            operation,
-            target,
-            from,
-            is_interactive,
-            count: 0,
-            last: now.wall,
-            last_tick: now.tick,
-            logged_at: now.tick,
-            audited_count: 0,
-        });
-        refusal.count += 1;
-        refusal.last = now.wall;
-        refusal.last_tick = now.tick;
-        // It counts as interactive only if a person sent every one of these requests.
-        refusal.is_interactive &= is_interactive;
-
-        let is_reminder_due = now.tick.since(refusal.logged_at) >= LOG_PAUSE;
-        let is_first_report_due = is_new && !is_flooding;
-        if is_first_report_due || is_reminder_due {
-            refusal.logged_at = now.tick;
-            // Log a copy, so that other requests do not wait for the lock meanwhile.
-            let copy = refusal.clone();
-            drop(table);
-            copy.log();
+        // Other requests do not wait for the log.
+        drop(table);
+        if let Some(refusal) = to_log {
+            refusal.log();
         }
     }
 
@@ -145,7 +202,8 @@ impl Refusals {
     /// call, and marks them as audited.
     pub(super) fn take_unaudited(&self) -> Vec<Refusal> {
         let mut unaudited = Vec::new();
-        for refusal in self.0.lock().values_mut() {
+        let RefusalTable { recent, merged } = &mut *self.0.lock();
+        for refusal in recent.values_mut().chain(merged.values_mut()) {
             if refusal.count > refusal.audited_count {
                 let count = refusal.count - refusal.audited_count;
                 refusal.audited_count = refusal.count;
@@ -160,7 +218,10 @@ impl Refusals {
 
     /// All remembered refusals, the newest first.
     pub(super) fn all(&self) -> Vec<Refusal> {
-        let mut refusals: Vec<Refusal> = self.0.lock().values().cloned().collect();
+        let table = self.0.lock();
+        let mut refusals =
+            Vec::from_iter(table.recent.values().chain(table.merged.values()).cloned());
+        drop(table);
         refusals.sort_by_key(|refusal| Reverse(refusal.last_tick));
         refusals
     }
@@ -169,6 +230,10 @@ impl Refusals {
 impl From<&Refusal> for AuditEntry {
     fn from(refusal: &Refusal) -> Self {
         let user = denied_user(&refusal.why);
+        let mut request = json!({"refused": refusal.why.to_string()});
+        if refusal.is_guess {
+            request[USER_EXISTS] = true.into();
+        }
         Self {
             id: None,
             at: refusal.last,
@@ -179,7 +244,7 @@ impl From<&Refusal> for AuditEntry {
             operation: refusal.operation.name().into(),
             namespace: namespace_in(&refusal.target).map(Into::into),
             target: refusal.target.as_str().into(),
-            request: json!({"refused": refusal.why.to_string()}),
+            request,
             before: Value::Null,
             after: Value::Null,
             status: 403,
@@ -199,76 +264,65 @@ fn namespace_in(target: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn repeated_refusals_are_counted_and_their_number_is_bounded() {
-        let refusals = Refusals::default();
+    fn failed_login(at: u64, user: &str, host: u8) -> Refusal {
         let now = Now {
-            tick: Tick(5),
-            wall: 7,
+            tick: Tick(at),
+            wall: at,
         };
-        let note = |from: [u8; 4]| {
-            refusals.note(
-                now,
-                &AuthError::NoLogin,
-                OperationId::ListInstances,
-                &AccessTarget::Server,
-                from.into(),
-                false,
-            );
-        };
-
-        note([10, 0, 0, 1]);
-        note([10, 0, 0, 1]);
-        let counts =
-            |all: Vec<Refusal>| all.iter().map(|refusal| refusal.count).collect::<Vec<_>>();
-        assert_eq!(
-            (counts(refusals.all()), counts(refusals.take_unaudited())),
-            (vec![2], vec![2])
-        );
-
-        note([10, 0, 0, 1]);
-        assert_eq!(
-            (
-                counts(refusals.take_unaudited()),
-                counts(refusals.take_unaudited())
-            ),
-            (vec![1], vec![])
-        );
-
-        for host in 0..MAX_REFUSALS as u16 + 10 {
-            let [high, low] = host.to_be_bytes();
-            note([10, 1, high, low]);
+        let (target, from) = (AccessTarget::Account(user.into()), [127, 0, 0, host].into());
+        Refusal {
+            is_guess: user == "nacos",
+            ..Refusal::new(now, &AuthError::NoLogin, OperationId::Login, &target, from)
         }
-        assert_eq!(refusals.all().len(), MAX_REFUSALS);
+    }
+
+    fn counts(refusals: &[Refusal]) -> Vec<u64> {
+        refusals.iter().map(|refusal| refusal.count).collect()
+    }
+
+    #[test]
+    fn repeated_refusals_are_counted_and_audited_once() {
+        let refusals = Refusals::default();
+        refusals.note(failed_login(1, "ann", 1));
+        refusals.note(failed_login(2, "ann", 1));
+        assert_eq!(counts(&refusals.all()), [2]);
+        assert_eq!(counts(&refusals.take_unaudited()), [2]);
+
+        refusals.note(failed_login(3, "ann", 1));
+        assert_eq!(counts(&refusals.take_unaudited()), [1]);
+        assert!(refusals.take_unaudited().is_empty());
     }
 
     #[test]
     fn one_caller_hides_neither_earlier_nor_later_refusals() {
         let refusals = Refusals::default();
-        let note = |at: u64, host: u8| {
-            let (now, target) = (
-                Now {
-                    tick: Tick(at),
-                    wall: at,
-                },
-                AccessTarget::Account(at.to_string().into()),
-            );
-            refusals.note(
-                now,
-                &AuthError::NoLogin,
-                OperationId::Login,
-                &target,
-                [127, 0, 0, host].into(),
-                false,
-            );
-        };
-        note(0, 1);
-        (1..=1_005).for_each(|at| note(at, 2));
-        note(2_000, 3);
-        let times: Vec<Millis> = refusals.all().iter().map(|refusal| refusal.last).collect();
-        assert_eq!(
-            (times[0], times[1], times[MAX_REFUSALS - 1]),
-            (2_000, 1_005, 0)
-        );
+        refusals.note(failed_login(0, "early", 1));
+        for at in 1..=1_005 {
+            refusals.note(failed_login(at, &at.to_string(), 2));
+        }
+        refusals.note(failed_login(2_000, "late", 3));
+
+        let times = Vec::from_iter(refusals.all().iter().map(|refusal| refusal.last));
+        assert_eq!(times.len(), MAX_REFUSALS + 1);
+        assert_eq!((times[0], times[1], times[MAX_REFUSALS]), (2_000, 1_005, 0));
+    }
+
+    #[test]
+    fn a_flood_loses_no_count_and_hides_no_guess() {
+        let refusals = Refusals::default();
+        for at in 0..1_220 {
+            let user = if at < 20 {
+                "nacos".to_owned()
+            } else {
+                at.to_string()
+            };
+            refusals.note(failed_login(at, &user, 1));
+        }
+
+        let mut audited = refusals.take_unaudited();
+        assert_eq!(counts(&audited).iter().sum::<u64>(), 1_220);
+        audited.retain(|refusal| refusal.target == "user nacos");
+        assert_eq!(counts(&audited), [20]);
+        assert_eq!(audited[0].from, IpAddr::from([127, 0, 0, 1]));
     }
 }

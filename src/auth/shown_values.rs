@@ -11,8 +11,8 @@ use roster_engine::{
     state_machine::State,
 };
 use roster_model::{
-    Address, Audience, ClusterMetadata, CommittedKey, CommittedValue, HealthChecker, Selector,
-    ServiceKey,
+    Address, Audience, ClusterMetadata, CommittedKey, CommittedValue, HealthChecker, Secret,
+    Selector, ServiceKey,
 };
 use roster_wire::JsonSize;
 use serde_json::{Value, json};
@@ -120,7 +120,11 @@ fn show_cluster(settings: &ClusterMetadata) -> Value {
             path,
             expected_response_code,
             headers: _,
-        } => json!({"check": "http", "path": path, "expectedResponseCode": expected_response_code}),
+        } => json!({
+            "check": "http",
+            "path": path.shown_as_url(false),
+            "expectedResponseCode": expected_response_code,
+        }),
         HealthChecker::Mysql { .. } => json!({"check": "mysql"}),
         HealthChecker::None => json!({"check": "none"}),
     };
@@ -191,9 +195,10 @@ fn parse_checker(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()
 }
 
-/// Removes the members `pwd`, `password` and `headers` at any depth, as in health checks and metadata. A
-/// `healthChecker` that is JSON inside a string, as in Nacos requests, is first replaced by its
-/// parsed value, or by null if it is malformed.
+/// Removes the members `pwd`, `password` and `headers` at any depth, as in health checks and
+/// metadata, and masks the query in the path of a check. A `healthChecker` that is JSON inside a
+/// string, as in Nacos requests, is first replaced by its parsed value, or by null if it is
+/// malformed.
 pub(crate) fn hide_passwords(value: &mut Value) {
     match value {
         Value::Object(members) => {
@@ -206,6 +211,11 @@ pub(crate) fn hide_passwords(value: &mut Value) {
                     && let Some(text) = member.as_str()
                 {
                     *member = parse_checker(text);
+                }
+                if (name == "path" || name == "roster.check")
+                    && let Some(url) = member.as_str()
+                {
+                    *member = json!(Secret::from(url).shown_as_url(false));
                 }
                 hide_passwords(member);
             }

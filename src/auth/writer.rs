@@ -41,7 +41,7 @@ const OUTCOME_UNKNOWN: u16 = 504;
 /// What the writers of a node share.
 pub(crate) struct WriteScheduler {
     /// Slots for changes in progress.
-    slots: Arc<Quota>,
+    pub(crate) slots: Arc<Quota>,
     /// Held while a large change of a quota key is in progress.
     large_changes: KeyedLock<QuotaKey>,
     next_request_id: AtomicU64,
@@ -275,6 +275,10 @@ impl WriteRequest {
         slots: Result<Share, GroupError>,
     ) -> Result<Reply, GroupError> {
         let _slots = slots?;
+        let command = Command {
+            is_restore: self.operation == OperationId::RestoreNamespace,
+            ..command
+        };
         let reply = commit(&*self.principal.authorizer.group, command).await?;
         self.applied.fetch_add(1, Relaxed);
         Ok(reply)

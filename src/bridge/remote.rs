@@ -10,7 +10,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::Mutex;
 use roster_cluster::raft::GroupError;
-use roster_model::Remote;
+use roster_model::{Remote, Secret};
 use roster_net::{channel::Connector, http::client_builder, tls};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -214,7 +214,7 @@ pub(super) struct RemoteServer {
     http: reqwest::Client,
     /// The `User-Agent` of all requests, with the origin label of this cluster.
     agent: String,
-    login: Option<(String, String)>,
+    login: Option<(String, Secret)>,
     login_path: &'static str,
     token: Mutex<Option<RemoteToken>>,
 }
@@ -372,7 +372,7 @@ impl RemoteServer {
             token.renew_at = now + MIN_TOKEN_AGE;
         }
 
-        let grant = self.log_in(user, password).await?;
+        let grant = self.log_in(user, password.reveal()).await?;
         let seconds = grant.token_ttl.unwrap_or(DEFAULT_TOKEN_SECONDS);
         let lifetime = Duration::from_secs(seconds.clamp(MIN_TOKEN_SECONDS, MAX_TOKEN_SECONDS));
         *self.token.lock() = Some(RemoteToken {

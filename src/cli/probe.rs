@@ -5,11 +5,11 @@ use std::{collections::BTreeMap, process::ExitCode, time::Duration};
 use anyhow::ensure;
 use clap::Args;
 use compact_str::CompactString;
+use roster_model::MASK;
 use roster_schema::{
     ClusterHealthCheck, HealthCheckParams, HealthCheckRequest, HealthCheckSettings,
     HealthCheckType, endpoints,
 };
-use roster_wire::MASK;
 use serde_json::{Map, Value};
 
 use crate::{ApiArgs, ServiceGroup, millis, plan::PlanArgs, printable};

@@ -40,6 +40,8 @@ pub enum CloseReason {
     Stalled,
     /// The permissions of the user changed, but the client may still publish all its instances.
     Reauthorization,
+    /// Its user or its address held more than its share of the node's memory.
+    MemoryLimit,
 }
 
 impl CloseReason {
@@ -60,6 +62,7 @@ impl CloseReason {
             CloseReason::Moved => "moved",
             CloseReason::Stalled => "stalled",
             CloseReason::Reauthorization => "reauthorization",
+            CloseReason::MemoryLimit => "memory-limit",
         }
     }
 
@@ -82,6 +85,7 @@ impl CloseReason {
             | Self::ProxyOutage
             | Self::Moved
             | Self::Stalled
+            | Self::MemoryLimit
             | Self::Reauthorization => true,
             Self::TransportBroke
             | Self::ProxiedTransportBroke

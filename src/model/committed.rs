@@ -200,6 +200,24 @@ impl CommittedKey {
 }
 
 impl CommittedValue {
+    /// Whether it is charged to the reserve for repairs instead of its namespace.
+    pub fn is_in_reserve(&self) -> bool {
+        match self {
+            Self::Override { value, .. } => value.in_reserve,
+            Self::Config(config) => config.in_reserve,
+            _ => false,
+        }
+    }
+
+    /// Changes that for an override or a config. Other kinds have no such choice.
+    pub fn set_in_reserve(&mut self, in_reserve: bool) {
+        match self {
+            Self::Override { value, .. } => value.in_reserve = in_reserve,
+            Self::Config(config) => config.in_reserve = in_reserve,
+            _ => {}
+        }
+    }
+
     /// The key under which the state machine stores this value.
     pub fn key(&self) -> CommittedKey {
         match self {

@@ -230,6 +230,9 @@ pub struct Config {
     pub attributes: ConfigAttributes,
     /// The change that made this version.
     pub changed: ChangedBy,
+    /// Whether it is charged to the reserve for repairs, because its namespace was full.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_reserve: bool,
     /// The content. It must be the last field, see `ConfigContent::share`.
     pub content: ConfigContent,
 }
@@ -250,6 +253,7 @@ impl Config {
             audience: Audience::All,
             serial: 0,
             revision: 0,
+            in_reserve: false,
             md5,
             attributes,
             changed,

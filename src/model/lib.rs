@@ -58,6 +58,7 @@ mod quota;
 mod raft_role;
 mod raft_status;
 mod sdk;
+mod secret;
 mod service_metadata;
 mod shell;
 mod steady;
@@ -119,6 +120,7 @@ pub use quota::{NamespaceQuotas, QuotaTable, QuotaTableError};
 pub use raft_role::RaftRole;
 pub use raft_status::{ProblemKind, RaftPart};
 pub use sdk::{MoveMethod, Sdk, SdkProfile};
+pub use secret::{MASK, Secret};
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override,
     Selector, ServiceMetadata,

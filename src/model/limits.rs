@@ -146,8 +146,6 @@ pub const XDS_ENDPOINTS: usize = 60_000;
 pub const XDS_NAMES: usize = 100_000;
 /// The total length of those names, in bytes.
 pub const XDS_NAME_BYTES: usize = 16 * 1024 * 1024;
-/// Open xDS streams of a node. Most clients have one for each service that they call.
-pub const XDS_STREAMS: usize = 50_000;
 /// Open watches of a node over HTTP and gRPC, without xDS.
 pub const WATCHES: usize = 10_000;
 /// Changed names that are kept for a client that watches everything and has not read them yet.

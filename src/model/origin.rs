@@ -5,7 +5,7 @@ use std::fmt;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::{CommittedKey, FormerConfig, Metadata, Millis, Proposal};
+use crate::{CommittedKey, FormerConfig, Metadata, Millis, Proposal, Secret};
 
 /// Another registry.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -93,7 +93,7 @@ pub struct Remote {
     /// Each is `http[s]://host:port`, perhaps with a context path.
     pub urls: Vec<String>,
     /// User and password.
-    pub login: Option<(String, String)>,
+    pub login: Option<(String, Secret)>,
     /// The CAs of their certificates, as PEM. None for those that the machine trusts.
     pub ca: Option<String>,
 }

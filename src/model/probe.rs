@@ -184,8 +184,8 @@ impl HealthChecker {
             return Err(HttpProbeError::Headers);
         }
         Ok(Self::Http {
-            path,
-            headers,
+            path: path.into(),
+            headers: headers.into(),
             expected_response_code: expected,
         })
     }
@@ -204,11 +204,16 @@ impl Instance {
         }
     }
 
+    /// Whether the instance has a valid label `roster.check`.
+    pub fn asks_for_probe(&self) -> bool {
+        self.own_probe().is_some()
+    }
+
     /// Whether the instance gets active health checks if its cluster allows them: a persistent one
     /// always, because it sends no heartbeats, and an ephemeral one only if its label
     /// `roster.check` asks for them.
     pub fn can_be_probed(&self, is_persistent: bool) -> bool {
-        is_persistent || self.own_probe().is_some()
+        is_persistent || self.asks_for_probe()
     }
 }
 

@@ -70,6 +70,10 @@ pub struct Command {
     /// proposing node sets them when it validates the change.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limits: Option<StorageLimits>,
+    /// Whether an admin restores the value from a backup. The quotas of its namespace do not apply
+    /// then, only the total.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restore: bool,
 }
 
 impl Command {
@@ -95,6 +99,7 @@ impl From<Proposal> for Command {
             change,
             audit: None,
             limits: None,
+            is_restore: false,
         }
     }
 }

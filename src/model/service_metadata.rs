@@ -4,7 +4,7 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::{HostPort, Metadata, ProbePace, SteadyTime};
+use crate::{HostPort, Metadata, ProbePace, Secret, SteadyTime};
 
 /// Settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -84,14 +84,14 @@ pub enum HealthChecker {
     Tcp,
     /// Sends a GET. `headers` are `name:value`, joined by `|`. See [`HealthChecker::http`].
     Http {
-        path: CompactString,
-        headers: CompactString,
+        path: Secret,
+        headers: Secret,
         expected_response_code: u16,
     },
     /// Reads the greeting of the server. With a user also logs in and sends the command.
     Mysql {
         user: Option<CompactString>,
-        password: Option<CompactString>,
+        password: Option<Secret>,
         command: Option<CompactString>,
     },
     /// The server does not check. Clients set the health.
@@ -99,18 +99,28 @@ pub enum HealthChecker {
 }
 
 impl HealthChecker {
+    /// Whether it has a mask in place of a secret.
+    pub fn is_masked(&self) -> bool {
+        match self {
+            Self::Tcp | Self::None => false,
+            Self::Http { path, headers, .. } => path.is_masked() || headers.is_masked(),
+            Self::Mysql { password, .. } => password.as_ref().is_some_and(Secret::is_masked),
+        }
+    }
+
     /// The bytes of its texts.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Tcp | Self::None => 0,
-            Self::Http { path, headers, .. } => path.len() + headers.len(),
+            Self::Http { path, headers, .. } => path.reveal().len() + headers.reveal().len(),
             Self::Mysql {
                 user,
                 password,
                 command,
             } => {
-                let texts = [user, password, command].into_iter().flatten();
-                texts.map(CompactString::len).sum()
+                let password = password.as_ref().map(Secret::reveal);
+                let texts = [user.as_deref(), password, command.as_deref()];
+                texts.into_iter().flatten().map(str::len).sum()
             }
         }
     }
@@ -156,6 +166,9 @@ pub struct Override {
     /// When it was changed last. An earlier deregistration does not end it.
     #[serde(default, skip_serializing_if = "SteadyTime::is_zero")]
     pub at: SteadyTime,
+    /// Whether it is charged to the reserve for repairs, because its namespace was full.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub in_reserve: bool,
 }
 
 impl Override {
@@ -227,6 +240,7 @@ impl Amendment {
             weight: self.weight.amend(before.weight),
             enabled: self.enabled.amend(before.enabled),
             metadata,
+            in_reserve: false,
         }
     }
 }

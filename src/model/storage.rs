@@ -21,8 +21,9 @@ impl StorageLimits {
     /// The default of the setting `max_storage_bytes`. It is sized for a node with 1 GiB of memory.
     pub const DEFAULT_TOTAL: usize = 256 * 1024 * 1024;
 
-    /// The bytes that drains may take beyond the total, so that a full cluster can still deploy.
-    pub fn drain_reserve(self) -> usize {
+    /// The bytes that drains, overrides and rollbacks may take beyond the total, so that a full
+    /// cluster can still be operated.
+    pub fn repair_reserve(self) -> usize {
         self.total / 8
     }
 
@@ -41,9 +42,10 @@ pub enum StorageScope {
     Share(CompactString),
     /// A namespace, limited by its quota.
     Quota(CompactString),
-    /// The drains of a namespace and its hosts in maintenance, limited to its share of their
-    /// reserve.
-    Drains(CompactString),
+    /// The drains of a namespace, its hosts in maintenance, and the overrides and rollbacks for
+    /// which it had no room. They are limited to its share of the reserve for repairs.
+    #[serde(rename = "Drains")]
+    Repairs(CompactString),
     /// The logouts of external identities, limited by their reserve.
     Logouts,
 }
@@ -56,8 +58,8 @@ impl StorageScope {
                 "remove some data, or raise the setting `max_storage_bytes` of the nodes"
             }
             Self::Quota(_) => "remove some data, or raise the setting `storage_quota` of the nodes",
-            Self::Drains(_) => {
-                "drain fewer instances and hosts at a time, or raise the setting \
+            Self::Repairs(_) => {
+                "end some drains or overrides, or raise the setting \
                  `max_storage_bytes` of the nodes"
             }
             Self::Logouts => {
@@ -75,7 +77,9 @@ impl fmt::Display for StorageScope {
             Self::Share(id) | Self::Quota(id) => {
                 write!(out, "the persistent data of namespace {id}")
             }
-            Self::Drains(id) => write!(out, "the drains of namespace {id}"),
+            Self::Repairs(id) => {
+                write!(out, "the drains, overrides and rollbacks of namespace {id}")
+            }
             Self::Logouts => out.write_str("the logouts of single sign-on"),
         }
     }

@@ -161,13 +161,17 @@ pub(crate) async fn restore(
     let change = Change {
         proposals,
         is_copy: true,
+        is_restore: true,
         ..Change::default()
     };
 
     Ok(Prepared::new(change, move |proposals| async move {
         // The plan decides which values are refused, with or without `apply`.
         let mut planner = api.planner(&context.principal)?;
-        let change = Change::from(proposals.clone());
+        let change = Change {
+            is_restore: true,
+            ..proposals.clone().into()
+        };
         let planning = api.work_on_configs(&context.principal, move || planner.rehearse(change));
         restore.note_refusals(planning.await?);
 

@@ -6,7 +6,8 @@ use std::time::Duration;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_bridge::{blocker::BlockerKind, nacos::check::SourceInventory};
 use roster_model::{
-    MetadataOperation, Migration, Millis, Origin, Proposal, Remote, SiteLink, SitePolicy, limits,
+    MetadataOperation, Migration, Millis, Origin, Proposal, Remote, Secret, SiteLink, SitePolicy,
+    limits,
 };
 use roster_ops::origins::{OriginList, StatusDepth, Waiver};
 use roster_schema::{
@@ -88,7 +89,7 @@ fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
 }
 
 /// Validates the user and the password. Without both, the other registry needs no login.
-fn parse_login(user: &str, password: &str) -> ApiResult<Option<(String, String)>> {
+fn parse_login(user: &str, password: &str) -> ApiResult<Option<(String, Secret)>> {
     if user.is_empty() {
         require(password.is_empty(), "a password needs a user")?;
         return Ok(None);
@@ -97,7 +98,7 @@ fn parse_login(user: &str, password: &str) -> ApiResult<Option<(String, String)>
         user.len() + password.len() <= MAX_LOGIN_BYTES,
         "the user and the password must be 1 KiB at most",
     )?;
-    Ok(Some((user.to_owned(), password.to_owned())))
+    Ok(Some((user.to_owned(), password.into())))
 }
 
 /// Validates the parameter `name`, which says for how long something stays, and fills in its

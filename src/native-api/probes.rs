@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_model::{
-    ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MetadataOperation, ParamName, ProbePace,
+    ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MASK, MetadataOperation, ParamName, ProbePace,
     Proposal, check_param,
 };
 use roster_runtime::probe::parse_header;
@@ -13,7 +13,6 @@ use roster_schema::{
     CHANGED, ChangeResponse, ClusterHealthCheck, ErrorCode, HealthCheckParams, HealthCheckRequest,
     HealthCheckSettings, HealthCheckType,
 };
-use roster_wire::MASK;
 
 use crate::{plans::Prepared, resolve};
 
@@ -100,8 +99,8 @@ pub(crate) async fn change(
     Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }
 
-/// A health check as the API shows it. The values of headers are masked unless `is_admin`. Not even
-/// admins get the password back.
+/// A health check as the API shows it. Its query and the values of its headers are masked unless
+/// `is_admin`. Not even admins get the password back.
 fn describe_checker(
     checker: &HealthChecker,
     pace: ProbePace,
@@ -124,8 +123,8 @@ fn describe_checker(
             expected_response_code,
         } => {
             settings.kind = HealthCheckType::Http;
-            settings.path = Some(path.clone());
-            settings.headers = Some(split_headers(headers, is_admin));
+            settings.path = Some(path.shown_as_url(is_admin));
+            settings.headers = Some(split_headers(headers.reveal(), is_admin));
             settings.expected_response_code = Some(*expected_response_code);
         }
         HealthChecker::Mysql { user, command, .. } => {
@@ -157,7 +156,7 @@ fn join_headers(
 ) -> ApiResult<CompactString> {
     let mut joined = Vec::new();
     for (name, value) in headers.into_iter().flatten() {
-        refuse_mask(value)?;
+        refuse_mask(value == MASK)?;
         let header = format!("{name}:{value}");
         if name.contains(':') || header.contains('|') || parse_header(&header).is_none() {
             return Err(bad_request(format!(
@@ -170,8 +169,8 @@ fn join_headers(
 }
 
 /// Refuses a masked secret, which a caller may send back with the settings that it has read.
-fn refuse_mask(secret: &str) -> ApiResult<()> {
-    if secret == MASK {
+fn refuse_mask(is_masked: bool) -> ApiResult<()> {
+    if is_masked {
         return Err(bad_request(format!(
             "{MASK} stands for a hidden value; send the value itself"
         )));
@@ -200,7 +199,6 @@ fn parse_checker(settings: &HealthCheckSettings) -> ApiResult<(HealthChecker, Pr
             )));
         }
     }
-    refuse_mask(settings.password.as_deref().unwrap_or_default())?;
 
     let checker = match settings.kind {
         HealthCheckType::None => HealthChecker::None,
@@ -213,10 +211,12 @@ fn parse_checker(settings: &HealthCheckSettings) -> ApiResult<(HealthChecker, Pr
         }
         Mysql => HealthChecker::Mysql {
             user: settings.user.clone(),
-            password: settings.password.clone(),
+            password: settings.password.clone().map(Into::into),
             command: settings.query.clone(),
         },
     };
+
+    refuse_mask(checker.is_masked())?;
 
     let pace = ProbePace {
         interval: settings.interval_millis,

@@ -46,6 +46,7 @@ pub mod explain;
 pub mod health;
 mod hosts;
 mod identities;
+mod limit_usage;
 pub mod losses;
 pub mod name_patterns;
 mod named_metrics;

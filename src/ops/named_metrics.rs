@@ -60,13 +60,13 @@ fn render_by_namespace(
 }
 
 impl Ops {
-    /// Renders the gauges of namespaces and of losses in the text format of Prometheus, with the
-    /// names that `reader` may read. `None` gets no names.
+    /// Renders the gauges of limits, namespaces and losses in the text format of Prometheus, with
+    /// the names that `reader` may read. `None` gets no names.
     pub fn render_named_metrics(&self, reader: Option<&Principal>) -> String {
         let filter = NameFilter(reader);
         let stats = self.connections.runtime().namespace_stats();
 
-        let mut page = String::new();
+        let mut page = self.render_limit_usage();
         for (name, counts) in [
             (names::SERVICES, &stats.sizes.services),
             (names::INSTANCES, &stats.sizes.distinct_instances),

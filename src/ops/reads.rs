@@ -75,6 +75,20 @@ impl Ops {
         self.unchecked().switches()
     }
 
+    /// The number of origins.
+    pub(crate) fn count_origins(&self) -> usize {
+        self.connections.runtime().reader().origins().len()
+    }
+
+    /// The memory of the instances and subscriptions of a client, in bytes.
+    pub(crate) fn client_bytes(&self, client: &ClientId) -> usize {
+        self.connections
+            .runtime()
+            .reader()
+            .views()
+            .client_bytes(client)
+    }
+
     /// The hash of the instance lists of all services. Nodes that have converged have the same
     /// hash.
     pub(crate) fn state_hash(&self) -> StateHash {

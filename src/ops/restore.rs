@@ -162,6 +162,7 @@ fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
         ) => {
             *one == Override {
                 at: one.at,
+                in_reserve: one.in_reserve,
                 ..other.clone()
             }
         }

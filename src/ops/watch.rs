@@ -28,7 +28,7 @@ use roster_engine::{
 };
 use roster_model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata, limits};
 use roster_runtime::{
-    Quota, Runtime, Share,
+    Runtime, Share,
     connection::{self, Connections},
     metrics::names,
 };
@@ -141,7 +141,6 @@ pub struct WatchedInstance {
 pub struct Watches {
     connections: Arc<Connections>,
     authorizer: Arc<Authorizer>,
-    quota: Arc<Quota>,
 }
 
 /// A service that is being sent in parts.
@@ -175,25 +174,23 @@ pub struct Watch {
     /// The last revision that was sent. None if something else was sent since.
     sent_state: Option<StateHash>,
     quiet_until: Instant,
-    _open: StreamGuard,
+    _open: (Share, StreamGuard),
 }
 
 /// Held as long as a watch or an xDS stream is open.
 pub struct StreamGuard {
-    _permit: Share,
     /// While this exists, the node says which services change.
     _changes: Arc<()>,
     open: Gauge,
 }
 
 impl StreamGuard {
-    /// Counts a stream in the gauge `name`, holds its share of the quota, and has the engine report
-    /// changed services, all until the guard is dropped.
-    pub fn new(name: &'static str, permit: Share, runtime: &Runtime) -> Self {
+    /// Counts a stream in the gauge `name`, and has the engine report changed services, until
+    /// the guard is dropped.
+    pub fn new(name: &'static str, runtime: &Runtime) -> Self {
         let open = gauge!(name);
         open.increment(1.0);
         Self {
-            _permit: permit,
             _changes: runtime.reader().watch_services(),
             open,
         }
@@ -218,13 +215,11 @@ fn permissions_mask(rules: &AccessRules, principal: &Principal) -> u64 {
 }
 
 impl Watches {
-    /// Creates the entry point for the watches of a node. All its clones share one quota of
-    /// `limits::WATCHES` open watches.
+    /// Creates the entry point for the watches of a node.
     pub fn new(connections: Arc<Connections>, authorizer: Arc<Authorizer>) -> Self {
         Self {
             connections,
             authorizer,
-            quota: Quota::new(limits::WATCHES),
         }
     }
 
@@ -245,7 +240,8 @@ impl Watches {
         principal: Principal,
     ) -> Result<Watch, WatchError> {
         let permit = self
-            .quota
+            .connections
+            .watch_slots()
             .take(principal.quota_key(), 1)
             .ok_or(WatchError::TooMany)?;
 
@@ -256,7 +252,7 @@ impl Watches {
         runtime.reader().complete()?;
 
         // Listen for changes before the first read, so that none is missed.
-        let open = StreamGuard::new(names::WATCHES, permit, &runtime);
+        let open = (permit, StreamGuard::new(names::WATCHES, &runtime));
         let mut changes = self.connections.service_watches().begin();
         match scope.one() {
             Some(service) => changes.add(Arc::new(service)),

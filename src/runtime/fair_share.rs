@@ -48,6 +48,15 @@ struct QuotaUsage<P> {
     by_quota_key: HashMap<P, usize>,
 }
 
+/// How much a holder has of something, and how much it may have.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the type explains its fields")]
+pub struct Level<P = QuotaKey> {
+    pub holder: P,
+    pub used: usize,
+    pub limit: usize,
+}
+
 /// A part of a [`Quota`]. Dropping it gives it back.
 #[derive(Debug)]
 pub struct Share<P: Clone + Eq + Hash = QuotaKey> {
@@ -73,6 +82,17 @@ impl<P: Clone + Eq + Hash> Quota<P> {
     pub(super) fn limit(&self, others: usize) -> usize {
         let left = self.capacity - others;
         left - left / 4
+    }
+
+    /// The level of the quota key that holds the most. `None` while nobody holds anything.
+    pub fn fullest(&self) -> Option<Level<P>> {
+        let usage = self.usage.lock();
+        let (holder, &used) = usage.by_quota_key.iter().max_by_key(|(_, used)| **used)?;
+        Some(Level {
+            holder: holder.clone(),
+            used,
+            limit: self.limit(usage.total - used),
+        })
     }
 
     /// Reserves `amount` for a quota key until the result is dropped. Returns `None` if that would

@@ -59,7 +59,7 @@ use std::{
 pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
 pub use data_dir::{DataDir, DataDirError};
-pub use fair_share::{FairQueue, KeyedLock, Quota, QuotaKey, Share, Turn};
+pub use fair_share::{FairQueue, KeyedLock, Level, Quota, QuotaKey, Share, Turn};
 pub use log::{AUDIT_TARGET, Log, LogError, LogFilter, Quoted};
 pub use memory::{MemoryLimit, release_memory};
 pub use node_id::{NodeIdFileError, random_bits};
@@ -69,7 +69,7 @@ use roster_engine::{
     membership::Cluster,
     node::{
         DryRun, Input, MemberDetail, Membership, NamespaceStats, Node, NodeError, NodeSettings,
-        Output, Reader, Reply, Stats,
+        Output, QuotaStats, Reader, Reply, Stats,
     },
     registry::TraceEntry,
     serving::ServingPolicy,
@@ -408,6 +408,11 @@ impl Runtime {
     /// The main gauges of each namespace, without a permission check.
     pub fn namespace_stats(&self) -> NamespaceStats {
         self.locked.lock(&self.clock).node.namespace_stats()
+    }
+
+    /// What counts against the limits of the engine, without a permission check.
+    pub fn quota_stats(&self) -> QuotaStats {
+        self.locked.lock(&self.clock).node.quota_stats()
     }
 
     /// The dispatcher: polls the engine whenever something is due, and calls `deliver` for each

@@ -68,6 +68,8 @@ pub enum FindingKind {
     HealthUnknown,
     /// A node could not start again with its key file.
     KeyFile,
+    /// A user, an address or a namespace is close to a limit.
+    LimitNear,
     /// A name is too long for some clients.
     LongName,
     /// The memory limit leaves too little room.

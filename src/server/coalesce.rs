@@ -30,6 +30,8 @@ struct BufferedStream<S> {
     written: usize,
     /// How many more bytes may be read in this turn. None for no limit.
     read_limit: Option<usize>,
+    /// The bytes that were read since [`CoalescingStream::take_received`].
+    received: usize,
 }
 
 impl<S: AsyncWrite + Unpin> BufferedStream<S> {
@@ -56,6 +58,7 @@ impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
             buffer: Vec::new(),
             written: 0,
             read_limit: None,
+            received: 0,
         })))
     }
 
@@ -63,6 +66,11 @@ impl<S: AsyncWrite + Unpin> CoalescingStream<S> {
     /// The rest stays in the socket, which slows the sender.
     pub(super) fn limit_reads(&self, bytes: Option<usize>) {
         self.0.lock().read_limit = bytes;
+    }
+
+    /// How many bytes were read since the last call.
+    pub(super) fn take_received(&self) -> usize {
+        std::mem::take(&mut self.0.lock().received)
     }
 
     /// Calls `read` with the underlying stream, for example to ask for the state of its socket.
@@ -96,10 +104,14 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
         into: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let BufferedStream {
-            stream, read_limit, ..
+            stream,
+            read_limit,
+            received,
+            ..
         } = &mut *self.0.lock();
 
-        match read_limit {
+        let filled = into.filled().len();
+        let read = match read_limit {
             None => Pin::new(stream).poll_read(context, into),
             Some(0) => {
                 // This turn has read its share. Ask to be polled again, to go on in the next one.
@@ -112,7 +124,9 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
                 *left = limited.limit() as usize;
                 read
             }
-        }
+        };
+        *received += into.filled().len() - filled;
+        read
     }
 }
 

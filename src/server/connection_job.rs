@@ -146,6 +146,8 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
         // Send what hyper has written, even if it has just ended: after an error it does not shut
         // the stream down, so this is the only chance for its last message.
         let has_failed = matches!(self.stream.poll_send(context), Poll::Ready(Err(_)));
+        let (memory, is_watcher) = (self.connection.memory(), self.connection.is_discovery());
+        memory.settle(self.stream.take_received(), is_watcher);
         if served.is_ready() || has_failed {
             Poll::Ready(())
         } else {

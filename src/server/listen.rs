@@ -84,7 +84,7 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
     let Ok(local) = stream.local_addr().map(canonical) else {
         return;
     };
-    let Some(_socket) = app.sockets.take(QuotaKey::Address(peer.ip().into()), 1) else {
+    let Some(transport) = app.connections.accept(peer, local) else {
         tracing::debug!(
             client = %peer,
             "refused a connection: this address has its share of the limit for open files"
@@ -99,10 +99,13 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
 
     let stream = match tls {
         None => Some(ClientStream::Left(stream)),
-        Some(tls) => Box::pin(accept_tls(&app, &tls, stream, peer)).await,
+        Some(tls) => tokio::select! {
+            stream = Box::pin(accept_tls(&app, &tls, stream, peer)) => stream,
+            _ = transport.connection().closing() => None,
+        },
     };
     if let Some(stream) = stream {
-        app.serve(stream, peer, local).await;
+        app.serve(stream, transport.connection()).await;
     }
 }
 

@@ -19,6 +19,7 @@ mod cluster_log;
 mod coalesce;
 pub mod command;
 mod connection_job;
+mod counted_body;
 mod executor;
 #[cfg(feature = "heap-metric")]
 pub mod heap_metric;

@@ -56,6 +56,7 @@ impl NodeParts {
         tasks.spawn_until(ended, "push-acks", self.connections.clone().pass_acks());
         tasks.spawn_until(stop, "udp-pushes", self.udp.clone().send());
         tasks.spawn_until(stop, "udp-acks", self.udp.clone().read());
+        tasks.spawn_until(stop, "load-shedding", self.connections.clone().shed_load());
         tasks.spawn_until(stop, "idle-ejector", self.connections.clone().detect());
     }
 

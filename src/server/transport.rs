@@ -2,7 +2,6 @@
 
 use std::{
     convert::Infallible,
-    net::SocketAddr,
     pin::pin,
     sync::{
         Arc,
@@ -34,9 +33,9 @@ use roster_api::{
 use roster_bridge::Bridges;
 use roster_model::{CloseReason, Sdk, Tick, limits};
 use roster_runtime::{
-    OpenFileShares, Quota, QuotaKey,
+    QuotaKey,
     admission::Admission,
-    connection::{Connection, Connections, Reservation},
+    connection::{BudgetError, Connection, Connections, Reservation},
 };
 use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
@@ -44,8 +43,8 @@ use tracing::Instrument;
 
 use super::connection_job::{ConnectionJob, charge_after_turn};
 use crate::server::{
-    coalesce::CoalescingStream, executor::EagerExecutor, request_log, tls::ClientStream,
-    unread_body::ReadToEnd,
+    coalesce::CoalescingStream, counted_body::CountedBody, executor::EagerExecutor, request_log,
+    tls::ClientStream, unread_body::ReadToEnd,
 };
 use roster_settings::ServerSettings;
 
@@ -57,13 +56,10 @@ const HEADER_BYTES: u32 = 8 * 1024;
 /// Limit for the request line and the headers of an HTTP/1.1 request, in bytes. Some clients write
 /// a whole list of instances into the query.
 const HEAD_BYTES: usize = 64 * 1024;
-/// So many responses to callers without a login may wait on one connection. Short ones are in no
-/// budget.
-const MAX_UNSENT_RESPONSES: usize = 64;
 
 /// What all connections share.
 pub(super) struct App {
-    connections: Arc<Connections>,
+    pub(super) connections: Arc<Connections>,
     bridges: Arc<Bridges>,
     grpc: Grpc,
     http: Router,
@@ -71,8 +67,6 @@ pub(super) struct App {
     cors: Option<CorsLayer>,
     timeouts: HttpTimeouts,
     trusted_proxies: Vec<IpNet>,
-    /// The file descriptors of the process, which the addresses of clients share.
-    pub(super) sockets: Arc<Quota>,
     builder: auto::Builder<EagerExecutor>,
 }
 
@@ -91,8 +85,6 @@ struct ConnectionContext {
     connection: Arc<Connection>,
     /// The tick at which a connection for plain HTTP is closed. Each request moves it.
     open_until: AtomicU64,
-    /// Each response to a caller without a login has a clone, until it is sent.
-    unsent: Arc<()>,
 }
 
 /// Whether the node closes the connection after this request, because it comes directly from the
@@ -109,6 +101,15 @@ fn must_not_reuse_connection(headers: &HeaderMap) -> bool {
         .and_then(|agent| agent.to_str().ok());
     agent.is_some_and(|agent| Sdk::of(agent) == Sdk::Java)
         && !headers.contains_key("x-forwarded-for")
+}
+
+/// The response to a request for which its caller has no memory left.
+fn rejection(full: BudgetError, is_grpc: bool) -> Response<Body> {
+    if is_grpc {
+        Grpc::out_of_memory(full)
+    } else {
+        http::overloaded(full)
+    }
 }
 
 /// The settings of hyper for both versions of HTTP.
@@ -130,8 +131,7 @@ fn connection_builder() -> auto::Builder<EagerExecutor> {
 }
 
 impl App {
-    /// Configures the HTTP server for clients, and derives their quota of sockets from the
-    /// process's limit for open files.
+    /// Configures the HTTP server for clients.
     pub(super) fn new(
         connections: Arc<Connections>,
         bridges: Arc<Bridges>,
@@ -150,7 +150,6 @@ impl App {
                 idle: settings.http_idle_timeout,
             },
             trusted_proxies: settings.trusted_proxies.clone(),
-            sockets: Quota::new(OpenFileShares::of_process().clients(settings.dns.is_some())),
             builder: connection_builder(),
         }
     }
@@ -158,14 +157,7 @@ impl App {
     /// Serves the requests of one connection under admission control, until the client or the node
     /// closes it. Also closes a plain HTTP connection that is idle for too long, and a gRPC
     /// connection that misses its set-up deadline.
-    pub(super) async fn serve(
-        self: Arc<Self>,
-        stream: ClientStream,
-        peer: SocketAddr,
-        local: SocketAddr,
-    ) {
-        let transport = self.connections.accept(peer, local);
-        let connection = transport.connection();
+    pub(super) async fn serve(self: Arc<Self>, stream: ClientStream, connection: &Arc<Connection>) {
         if let ClientStream::Right(tls) = &stream {
             let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
             connection.login().tls_expires = Some(roster_net::tls::chain_expiry(chain));
@@ -174,7 +166,6 @@ impl App {
         let shared = Arc::new(ConnectionContext {
             connection: connection.clone(),
             open_until: AtomicU64::new(0),
-            unsent: Arc::default(),
         });
 
         let app = self.clone();
@@ -195,7 +186,10 @@ impl App {
         loop {
             tokio::select! {
                 () = self.admission().run(&mut job) => return,
-                _ = connection.closing(), if !closing => {
+                reason = connection.closing(), if !closing => {
+                    if reason == CloseReason::MemoryLimit {
+                        return;
+                    }
                     closing = true;
                     job.serving.as_mut().graceful_shutdown();
                     deadline = Some(clock.tick() + LINGER.as_millis() as u64);
@@ -236,19 +230,36 @@ impl App {
         self: Arc<Self>,
         request: Request<Incoming>,
         shared: Arc<ConnectionContext>,
-    ) -> impl Future<Output = Result<Response<Body>, Infallible>> + Send {
+    ) -> impl Future<Output = Result<Response<CountedBody>, Infallible>> + Send {
         let span = request_log::span(&request, &shared.connection);
+        let open = shared.connection.memory().begin_request();
+        let room = shared.connection.memory().check_requests();
 
         // Boxed, because hyper moves the future several times.
         let responding = Box::pin(async move {
+            let connection = &shared.connection;
+            let is_grpc = Grpc::is_grpc(&request);
+            if let Err(full) = room {
+                return Ok(rejection(full, is_grpc).map(|body| CountedBody::response(body, open)));
+            }
+            let is_call = is_grpc && Grpc::is_unary(&request);
+            let is_first_push_stream =
+                is_grpc && Grpc::is_push_stream(&request) && !connection.has_opened_stream();
+
             // `None` if requests are not logged.
             let received_at = request_log::received();
             let is_http2 = request.version() == Version::HTTP_2;
-            let answer = pin!(self.answer(request, &shared));
+            let answer = pin!(async {
+                tokio::select! {
+                    biased;
+                    response = self.answer(request, &shared) => response,
+                    () = connection.memory().shed() => http::timed_out(),
+                }
+            });
             // Only HTTP/2 can move a request into a task of its own. Its CPU time there is not part
             // of the connection's turn, so admission control must charge it separately.
             let response = if is_http2 {
-                charge_after_turn(self.connections.runtime(), &shared.connection, answer).await
+                charge_after_turn(self.connections.runtime(), connection, answer).await
             } else {
                 answer.await
             };
@@ -256,7 +267,29 @@ impl App {
             if let Some(received_at) = received_at {
                 request_log::answered(&response, received_at);
             }
-            Ok(self.account_response(response, &shared))
+            // Admission control charges the connection to its last authenticated caller.
+            if let Some(quota_key) = response.extensions().get::<QuotaKey>()
+                && !matches!(quota_key, QuotaKey::Anonymous(_))
+            {
+                connection.load().quota_key = Some(quota_key.clone());
+            }
+
+            let body = response.body();
+            Ok(
+                if is_call || body.is_end_stream() || body.size_hint().exact().is_some() {
+                    response.map(|body| CountedBody::response(body, open))
+                } else if is_first_push_stream {
+                    // It is a part of the connection.
+                    response.map(CountedBody::free)
+                } else {
+                    match connection.memory().begin_stream() {
+                        Ok(stream) => response.map(|body| CountedBody::stream(body, open, stream)),
+                        Err(full) => {
+                            rejection(full, is_grpc).map(|body| CountedBody::response(body, open))
+                        }
+                    }
+                },
+            )
         });
         responding.instrument(span)
     }
@@ -396,51 +429,6 @@ impl App {
             Ok(()) => reservation.hold(response),
             Err(full) => http::overloaded(full),
         }
-    }
-
-    /// Records the quota key to which admission control charges this connection. A caller without
-    /// the required login has no such quota key, so over HTTP/2 its unsent responses are limited
-    /// instead.
-    fn account_response(
-        &self,
-        response: Response<Body>,
-        shared: &ConnectionContext,
-    ) -> Response<Body> {
-        let connection = &shared.connection;
-        if let Some(quota_key) = response.extensions().get::<QuotaKey>()
-            && !matches!(quota_key, QuotaKey::Anonymous(_))
-        {
-            connection.load().quota_key = Some(quota_key.clone());
-            return response;
-        }
-
-        // HTTP/1.1 has one response at a time, and a discovery client has been authorized already.
-        if connection.is_plain_http() || connection.is_discovery() {
-            return response;
-        }
-        self.count_until_sent(response, shared)
-    }
-
-    /// Counts a response as unsent for as long as its body exists. Closes the connection if too
-    /// many such responses have piled up.
-    fn count_until_sent(
-        &self,
-        response: Response<Body>,
-        shared: &ConnectionContext,
-    ) -> Response<Body> {
-        // Each unsent body owns a clone of `unsent`, so the reference count counts them.
-        if Arc::strong_count(&shared.unsent) > MAX_UNSENT_RESPONSES {
-            self.connections
-                .close(&shared.connection, CloseReason::TooSlow);
-        }
-
-        // The closure changes no error. It is only the means by which the body owns its clone.
-        let unsent = shared.unsent.clone();
-        let own_clone = move |error| {
-            let _counted = &unsent;
-            error
-        };
-        response.map(|body| Body::new(body.map_err(own_clone)))
     }
 
     /// Restarts the idle timeout of a plain HTTP connection, so that it ends `time` from now.

@@ -2,7 +2,7 @@
 
 use std::{fmt, marker::PhantomData, net::IpAddr, str::FromStr};
 
-use roster_model::{HostPort, PEER_OFFSET, Suffrage};
+use roster_model::{HostPort, PEER_OFFSET, Secret, Suffrage};
 use roster_net::tls::TlsFiles;
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
@@ -75,7 +75,7 @@ impl ClusterSettings {
         }
 
         if let Some(secret) = &self.secret
-            && secret.0.chars().count() < MIN_SECRET_CHARS
+            && secret.reveal().chars().count() < MIN_SECRET_CHARS
         {
             let problem = format!(
                 "{host} lets other machines connect, so the secret needs at least \
@@ -98,13 +98,13 @@ impl ClusterSettings {
 }
 
 /// The shared secret of a cluster. `Debug` does not print it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct SecretSetting(String);
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SecretSetting(Secret);
 
 impl SecretSetting {
     /// The secret in plain text. Do not log it.
     pub fn reveal(&self) -> &str {
-        &self.0
+        self.0.reveal()
     }
 }
 
@@ -120,14 +120,8 @@ impl FromStr for SecretSetting {
         if text.is_empty() {
             Err(SecretError)
         } else {
-            Ok(Self(text.to_owned()))
+            Ok(Self(text.into()))
         }
-    }
-}
-
-impl fmt::Debug for SecretSetting {
-    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str("Secret(…)")
     }
 }
 

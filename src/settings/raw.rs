@@ -37,7 +37,7 @@ use roster_model::{
 };
 use roster_ops::recorder::RecorderSettings;
 use roster_runtime::{
-    LogFilter,
+    LogFilter, OpenFileShares,
     connection::{self, Limits, Liveness},
     probe::ProbeTargets,
 };
@@ -302,8 +302,8 @@ settings! {
     shutdown_grace_period: DurationSetting = DurationSetting(Duration::from_secs(1)), SHORT;
 
     [Some("Size limits")]
-    /// Limit for requests and responses in progress and xDS streams on all connections; more are
-    /// refused [default: 512MiB]
+    /// Memory for what clients keep open: requests, responses, streams, and connections other than
+    /// those of SDKs with permissions [default: 512MiB]
     max_inflight_bytes: SizeSetting = SizeSetting(512 * MIB), POSITIVE_SIZE;
     /// Limit for the instances and subscriptions of one gRPC client; more are refused [default:
     /// 64MiB]
@@ -822,6 +822,7 @@ impl CompleteSettings {
             push_budget: self.unstable_push_connection_bytes.0,
             connection_budget: self.unstable_request_connection_bytes.0,
             node_budget: self.max_inflight_bytes.0,
+            sockets: OpenFileShares::of_process().clients(self.dns_port != 0),
             metadata: self.max_metadata_bytes.0,
         }
     }

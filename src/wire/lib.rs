@@ -62,7 +62,7 @@ pub use service_info::{
     EncodedList, HostJson, ServiceInfo, append_as_healthy, encode_host, room_for_hosts,
 };
 pub use service_metadata::{
-    CheckerJson, MASK, MetadataJson, SELECTOR_TYPES, SelectorError, SelectorJson, decode_checker,
+    CheckerJson, MetadataJson, SELECTOR_TYPES, SelectorError, SelectorJson, decode_checker,
     decode_selector,
 };
 pub use setup::{Setup, decode_setup};

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use compact_str::CompactString;
 use roster_model::{
-    HealthChecker, HttpProbeError, Metadata, Millis, ProbePace, ProbePaceError, Selector,
+    HealthChecker, HttpProbeError, MASK, Metadata, Millis, ProbePace, ProbePaceError, Selector,
 };
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -137,12 +137,6 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         read(text).map_err(|fault| HealthCheckerError::Unreadable(fault.to_string()))?;
 
     // A caller may send back settings that it has read, in which the secrets are masked.
-    if form.pwd.as_deref() == Some(MASK) || form.headers.as_deref() == Some(MASK) {
-        return Err(HealthCheckerError::Unreadable(format!(
-            "{MASK} stands for a hidden value; send the value itself"
-        )));
-    }
-
     let checker = match form.r#type.as_deref() {
         Some("TCP") => HealthChecker::Tcp,
         Some("HTTP") => {
@@ -155,11 +149,17 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         }
         Some("MYSQL") => HealthChecker::Mysql {
             user: form.user,
-            password: form.pwd,
+            password: form.pwd.map(Into::into),
             command: form.cmd,
         },
         _ => HealthChecker::None,
     };
+
+    if checker.is_masked() {
+        return Err(HealthCheckerError::Unreadable(format!(
+            "{MASK} stands for a hidden value; send the value itself"
+        )));
+    }
 
     let pace = ProbePace::from(form.pace);
     pace.check_legal()?;
@@ -256,9 +256,6 @@ pub struct CheckerJson<'a> {
     shows_secrets: bool,
 }
 
-/// What is shown in place of a secret.
-pub const MASK: &str = "******";
-
 impl<'a> CheckerJson<'a> {
     /// Shows a health check without its secrets.
     pub fn new(checker: &'a HealthChecker, pace: ProbePace) -> Self {
@@ -269,21 +266,12 @@ impl<'a> CheckerJson<'a> {
         }
     }
 
-    /// Shows the password and the headers unmasked if `is_admin`, because admins' tools write back
+    /// Shows the secrets unmasked if `is_admin`, because admins' tools write back
     /// what they read.
     pub fn with_secrets(self, is_admin: bool) -> Self {
         Self {
             shows_secrets: is_admin,
             ..self
-        }
-    }
-
-    /// The secret as it may be shown: [`MASK`], unless it is empty or the reader is an admin.
-    fn masked(&self, secret: &'a str) -> &'a str {
-        if self.shows_secrets || secret.is_empty() {
-            secret
-        } else {
-            MASK
         }
     }
 }
@@ -299,7 +287,7 @@ impl Serialize for CheckerJson<'_> {
         enum TaggedChecker<'a> {
             Tcp,
             Http {
-                path: &'a str,
+                path: CompactString,
                 headers: &'a str,
                 expected_response_code: u16,
             },
@@ -326,8 +314,8 @@ impl Serialize for CheckerJson<'_> {
                 headers,
                 expected_response_code,
             } => TaggedChecker::Http {
-                path,
-                headers: self.masked(headers),
+                path: path.shown_as_url(self.shows_secrets),
+                headers: headers.shown(self.shows_secrets),
                 expected_response_code: *expected_response_code,
             },
             HealthChecker::Mysql {
@@ -336,7 +324,9 @@ impl Serialize for CheckerJson<'_> {
                 command,
             } => TaggedChecker::Mysql {
                 user: user.as_deref(),
-                pwd: password.as_deref().map(|password| self.masked(password)),
+                pwd: password
+                    .as_ref()
+                    .map(|password| password.shown(self.shows_secrets)),
                 cmd: command.as_deref(),
             },
             HealthChecker::None => TaggedChecker::None,

@@ -32,8 +32,8 @@ fn publish(namespace: &str, id: &str, content: &str, limits: StorageLimits) -> C
     }
 }
 
-/// Each kind of change, more versions of a config than its history keeps, and configs until first
-/// a quota and then the total are exhausted.
+/// Each kind of change, more versions of a config than its history keeps, configs until first
+/// a quota and then the total are exhausted, and then a rollback and a restore.
 fn new_log() -> Vec<Vec<u8>> {
     let total = StorageLimits {
         total: 128 << 10,
@@ -58,6 +58,17 @@ fn new_log() -> Vec<Vec<u8>> {
             ));
         }
     }
+
+    let no_room = StorageLimits {
+        quota: Some(1),
+        ..total
+    };
+    commands.push(publish("history", "a", "7", no_room));
+    commands.push(publish("history", "a", "10", no_room));
+    commands.push(Command {
+        is_restore: true,
+        ..publish("small", "restored", "x", no_room)
+    });
 
     let mut log = raft_data::commands();
     for (command, number) in commands.iter().zip(0..) {

@@ -18,7 +18,7 @@ use crate::{
     support::{
         EmbeddedNode, HttpRequest, JAVA, Node, Session, Subscriber, Watch,
         auth::{ADMIN, ask, auth_on, call_signed, closed, done, log_in, post_json, read, user},
-        data_directory, dns, instance, named, openapi, parsed,
+        data_directory, dns, encoded, instance, named, openapi, parsed,
     },
     xds,
 };
@@ -197,6 +197,110 @@ async fn over_grpc_the_setting_opens_its_namespaces_but_no_change_of_a_config() 
             assert_eq!(code == 403, is_refused, "{kind:?} in {namespace}: {code}");
         }
     }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_health_check_needs_a_login_whichever_field_asks_for_it() {
+    let (node, admin) = start("public").await;
+    let session = Session::connect(&node).await;
+    let checked = json!({"ip": "127.0.0.9", "port": 1, "metadata": {"roster.check": "/health"}});
+
+    for (kind, body) in [
+        (
+            "InstanceRequest",
+            json!({"type": "registerInstance", "instance": checked}),
+        ),
+        (
+            "BatchInstanceRequest",
+            json!({"type": "batchRegisterInstance", "instances": [instance(80), checked]}),
+        ),
+    ] {
+        assert_eq!(
+            error_code(&session, kind, named("orders", body)).await,
+            403,
+            "{kind}"
+        );
+    }
+    let metadata = encoded(&[("metadata", &checked["metadata"].to_string())]);
+    let beat = encoded(&[("beat", &checked.to_string())]);
+    let query = "serviceName=DEFAULT_GROUP@@orders&ip=127.0.0.9&port=1";
+    for (method, target) in [
+        ("POST", format!("/nacos/v1/ns/instance?{query}&{metadata}")),
+        ("POST", format!("/nacos/v2/ns/instance?{query}&{metadata}")),
+        (
+            "POST",
+            format!(
+                "/nacos/v3/client/ns/instance?serviceName=orders&ip=127.0.0.9&port=1&{metadata}"
+            ),
+        ),
+        ("PUT", format!("/nacos/v1/ns/instance/beat?{query}&{beat}")),
+    ] {
+        assert_eq!(status(&node, method, &target).await, 403, "{target}");
+        done(&node, method, &target, &admin).await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn only_admins_see_the_query_of_a_health_check() {
+    const TOKEN: &str = "token=not-for-everybody";
+    let (node, admin) = start("public").await;
+    let reader = user(&node, &admin, "reader", "*:*:*", "r").await;
+    let service = "serviceName=db&ip=127.0.0.9&port=1&ephemeral=false";
+    done(
+        &node,
+        "POST",
+        &format!("/nacos/v1/ns/instance?{service}"),
+        &admin,
+    )
+    .await;
+
+    let set_over_nacos = async |path: &str| {
+        let checker = encoded(&[(
+            "healthChecker",
+            &json!({"type": "HTTP", "path": path}).to_string(),
+        )]);
+        let cluster = "serviceName=db&clusterName=DEFAULT&checkPort=1&useInstancePort4Check=true";
+        ask(
+            &node,
+            "PUT",
+            &format!("/nacos/v1/ns/cluster?{cluster}&{checker}"),
+            &admin,
+            None,
+        )
+        .await
+        .0
+    };
+    assert_eq!(set_over_nacos(&format!("/first?{TOKEN}")).await, 200);
+    let check =
+        json!({"service": "db", "checker": {"type": "http", "path": format!("/health?{TOKEN}")}});
+    let (status, text) = ask(
+        &node,
+        "POST",
+        "/roster/v1/services/check",
+        &admin,
+        Some(&check),
+    )
+    .await;
+    assert_eq!(status, 200, "{text}");
+
+    let details = "/nacos/v1/ns/service?serviceName=db";
+    assert!(read(&node, details, &admin).await.contains(TOKEN));
+    for (target, token) in [
+        (details, ""),
+        (details, &reader),
+        ("/nacos/v1/ns/catalog/service?serviceName=db", &reader),
+        ("/roster/v1/services/check?service=db", &reader),
+        ("/roster/v1/access/audit", &admin),
+    ] {
+        let shown = read(&node, target, token).await;
+        assert!(
+            shown.contains("/health?******") && !shown.contains(TOKEN),
+            "{target}: {shown}"
+        );
+    }
+    assert_eq!(set_over_nacos("/health?******").await, 400);
     node.stop().await;
 }
 

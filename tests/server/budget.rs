@@ -1,9 +1,7 @@
 //! Memory limits for requests and responses in progress. Requests beyond them fail with an error
 //! that SDKs pass to the program.
 
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use serde_json::{Value, json};
-use tokio::time::timeout;
 
 use crate::support::{
     DEADLINE, EmbeddedNode, HttpRequest, RawClient, Session, auth, eventually, payload, until,
@@ -68,57 +66,6 @@ async fn block(
 }
 
 #[tokio::test]
-async fn a_caller_without_a_login_that_reads_no_responses_is_disconnected() {
-    let node = EmbeddedNode::start_with(|raw| raw.auth = "on".parse().ok()).await;
-    let socket = tokio::net::TcpStream::connect(("127.0.0.1", node.http_port()))
-        .await
-        .expect("accepted");
-    let mut client = hyper::client::conn::http2::Builder::new(TokioExecutor::new());
-    let (mut send, connection) = client
-        .initial_stream_window_size(0)
-        .handshake(TokioIo::new(socket))
-        .await
-        .expect("HTTP/2");
-    tokio::spawn(connection);
-    let request = || {
-        hyper::Request::get("http://127.0.0.1/roster/v1/cluster")
-            .body(String::new())
-            .expect("a request")
-    };
-    let mut unread = Vec::new();
-    while let Ok(response) = timeout(DEADLINE, send.send_request(request()))
-        .await
-        .expect("in time")
-    {
-        unread.push(response);
-        assert!(unread.len() < 1_000, "still connected");
-    }
-    node.stop().await;
-}
-
-#[tokio::test]
-async fn many_unfinished_short_requests_count_for_the_memory_limit() {
-    let node = start(MIB, MIB).await;
-    let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
-    let short = payload("InstanceRequest", registration("stuck", 2_000));
-    let _stuck: Vec<_> = (0..200)
-        .map(|_| session.client.start_call(&short, 1_000))
-        .collect();
-    let is_refused = async || {
-        session
-            .client
-            .call("HealthCheckRequest", "{}")
-            .await
-            .map_or(true, |answer| answer.body["errorCode"] == 503)
-    };
-    timeout(DEADLINE, async { while !is_refused().await {} })
-        .await
-        .expect("refused");
-    answered_with(&other.client, "HealthCheckRequest", "{}", 200).await;
-    node.stop().await;
-}
-
-#[tokio::test]
 async fn bytes_that_are_only_announced_cost_nothing() {
     let node = start(MIB, MIB).await;
     let session = Session::connect(&node).await;
@@ -143,7 +90,7 @@ async fn callers_without_a_login_take_no_memory_from_users() {
         (raw.auth, raw.admin_password, raw.max_inflight_bytes) = (
             "on".parse().ok(),
             "an admin".parse().ok(),
-            "1MiB".parse().ok(),
+            "16MiB".parse().ok(),
         );
     })
     .await;

@@ -20,6 +20,7 @@ mod cors;
 mod dns;
 mod drain;
 mod explain;
+mod fairness;
 mod http;
 mod http_limits;
 mod hyperf;

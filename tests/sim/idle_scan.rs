@@ -24,7 +24,10 @@ impl World {
         let process = self.hosts[host].process.as_mut().expect("it runs");
 
         let mut scan = IdleScan {
-            is_one_process: process.sessions.len() == 1,
+            single_process_users: (process.sessions.len() == 1)
+                .then_some(None)
+                .into_iter()
+                .collect(),
             ..IdleScan::default()
         };
         for (connection, session) in &mut process.sessions {
@@ -48,6 +51,7 @@ impl World {
                     > 0
             {
                 let provider = OverdueProvider {
+                    user: None,
                     host: client_ip(session.client).into(),
                     last_message: session.last_message,
                 };

@@ -96,15 +96,12 @@ impl RequestBody {
 
         // A request that is made inside the process has no connection, and so no budget.
         let connection = extensions.get::<Arc<Connection>>();
-        let unfinished = connection.map(|connection| (connection, connection.begin_reading()));
         let mut reservation = Reservation::default();
         let mut bytes = BytesMut::new();
         loop {
-            // Reserve memory for what has arrived so far, before waiting for more. The deposit is a
-            // minimum, which is 0 unless the connection has too many unfinished messages.
-            if let Some((connection, read_guard)) = &unfinished {
-                let needed = bytes.len().max(read_guard.deposit());
-                connection.reserve_memory(&mut reservation, || quota_key.clone(), needed)?;
+            // Reserve memory for what has arrived so far, before waiting for more.
+            if let Some(connection) = connection {
+                connection.reserve_memory(&mut reservation, || quota_key.clone(), bytes.len())?;
             }
 
             let Some(frame) = self.0.frame().await else {

@@ -24,7 +24,7 @@ use roster_model::{
 use roster_ops::{configs::batch::BatchSender, plan::may_see};
 use roster_runtime::{
     Quoted,
-    connection::{BudgetError, Connection, RequestMemory},
+    connection::{BudgetError, Connection, OpenGuard, RequestMemory},
 };
 use roster_schema::ErrorCode;
 
@@ -51,6 +51,8 @@ pub struct Context {
     /// The memory of the request, which has its parameters so far. A handler adds to it before it
     /// unpacks or multiplies them.
     pub memory: RequestMemory,
+    /// Counts a long poll as a stream, so that it takes no memory from ordinary requests.
+    long_poll: Option<OpenGuard>,
     pub(crate) operation: OperationId,
     /// Whether the request is for Roster's own API, whose errors have another form.
     is_native: bool,
@@ -126,6 +128,7 @@ impl Context {
             is_authorized: AtomicBool::new(false),
             writer: OnceLock::new(),
             memory: RequestMemory::default(),
+            long_poll: None,
             planning: None,
         }
     }
@@ -318,7 +321,14 @@ impl Context {
         drop(received);
 
         if let Some(connection) = self.head.extensions.get::<Arc<Connection>>() {
-            self.memory = RequestMemory::new(connection, self.principal.quota_key());
+            let quota_key = self.principal.quota_key();
+            connection.memory().charge_to(&quota_key);
+            self.memory = if self.operation == OperationId::ListenToConfigs {
+                self.long_poll = Some(connection.memory().begin_stream()?);
+                RequestMemory::of_stream(connection, quota_key)
+            } else {
+                RequestMemory::new(connection, quota_key)
+            };
         }
         self.params.decode_within(&self.memory, &json)
     }

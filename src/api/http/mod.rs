@@ -218,7 +218,7 @@ pub fn in_time(
 }
 
 /// The response with status 408. It warns that a requested change may still happen.
-pub(super) fn timed_out() -> Response {
+pub fn timed_out() -> Response {
     (StatusCode::REQUEST_TIMEOUT, TIMED_OUT).into_response()
 }
 

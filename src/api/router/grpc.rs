@@ -11,11 +11,12 @@ use roster_net::grpc::{
     service_watch_server::ServiceWatchServer,
 };
 use roster_ops::{Ops, watch::Watches};
-use roster_runtime::connection::Connection;
+use roster_runtime::connection::{BudgetError, Connection};
+use tonic::Status;
 use tower::Service;
 
 use crate::{
-    nacos::grpc::NacosGrpc,
+    nacos::grpc::{NacosGrpc, status},
     watch_grpc::ServiceWatch,
     watcher,
     xds::{self, Xds},
@@ -51,6 +52,21 @@ impl Grpc {
         content_type.is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
     }
 
+    /// Whether a gRPC call is a Nacos request, which has one response.
+    pub fn is_unary<B>(request: &Request<B>) -> bool {
+        request.uri().path() == "/Request/request"
+    }
+
+    /// Whether a gRPC call opens the Nacos stream for pushes.
+    pub fn is_push_stream<B>(request: &Request<B>) -> bool {
+        request.uri().path() == "/BiRequestStream/requestBiStream"
+    }
+
+    /// The response to a call for which its caller has no memory left.
+    pub fn out_of_memory(error: BudgetError) -> Response<Body> {
+        Status::resource_exhausted(error.to_string()).into_http()
+    }
+
     /// Answers one gRPC call that came on `connection`: a unary Nacos request, or a call that opens
     /// a stream for pushes, xDS or a watch. This is the entrance to all gRPC services.
     pub async fn call(
@@ -58,7 +74,7 @@ impl Grpc {
         mut request: Request<Incoming>,
         connection: &Arc<Connection>,
     ) -> Response<Body> {
-        if request.uri().path() == "/Request/request" {
+        if Self::is_unary(&request) {
             return self.nacos.call_unary(request, connection).await;
         }
 
@@ -80,6 +96,9 @@ impl Grpc {
         }
         if request.uri().path().starts_with(WATCH_SERVICE) {
             return self.open_watch(request).await;
+        }
+        if !Self::is_push_stream(&request) {
+            return status::method_not_found(request.uri().path()).into_http();
         }
         self.nacos.open_stream(request).await
     }

@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use parking_lot::Mutex;
 use roster_runtime::{
     QuotaKey,
-    connection::{Connection, ReadGuard, RequestMemory},
+    connection::{Connection, RequestMemory},
 };
 use tonic::Status;
 
@@ -22,8 +22,6 @@ const PREFIX_BYTES: usize = 5;
 /// What takes memory in a stream.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum StreamPart {
-    /// The stream itself, if its connection has many.
-    Deposit,
     Request,
     Names,
     Response,
@@ -37,8 +35,7 @@ pub(super) struct StreamMemory(Arc<Mutex<StreamAccount>>);
 struct StreamAccount {
     memory: RequestMemory,
     /// The most bytes that each [`StreamPart`] has had.
-    peaks: [usize; 4],
-    _unfinished: Option<ReadGuard>,
+    peaks: [usize; 3],
 }
 
 impl StreamMemory {
@@ -56,19 +53,8 @@ impl StreamMemory {
     }
 
     /// Charges the stream to `quota_key`. Call it before the first request is read.
-    pub(super) fn charge_to(
-        &self,
-        connection: &Connection,
-        quota_key: QuotaKey,
-    ) -> Result<(), Status> {
-        let unfinished = connection.begin_reading();
-        let deposit = unfinished.deposit();
-        *self.0.lock() = StreamAccount {
-            memory: RequestMemory::new(connection, quota_key),
-            peaks: Default::default(),
-            _unfinished: Some(unfinished),
-        };
-        self.grow(StreamPart::Deposit, deposit)
+    pub(super) fn charge_to(&self, connection: &Connection, quota_key: QuotaKey) {
+        self.0.lock().memory = RequestMemory::of_stream(connection, quota_key);
     }
 
     /// Records that a part has `bytes` now. Fails if the budget has no room, and the stream must
@@ -81,12 +67,8 @@ impl StreamMemory {
         }
 
         account.peaks[part as usize] = bytes;
-        account.memory.add(growth).map_err(|error| {
-            Status::resource_exhausted(format!(
-                "{error}. xDS streams count with their names and messages; see the setting \
-                 `max_inflight_bytes`"
-            ))
-        })
+        let added = account.memory.add(growth);
+        added.map_err(|error| Status::resource_exhausted(error.to_string()))
     }
 }
 

@@ -35,7 +35,6 @@ use roster_net::grpc::aggregated_discovery_service_server::{
 };
 use roster_ops::watch::StreamGuard;
 use roster_runtime::{
-    Quota,
     connection::{Connection, Connections},
     metrics::names,
 };
@@ -143,7 +142,6 @@ impl ResourceSource {
 /// Serves xDS on the gRPC port.
 pub(crate) struct Xds {
     source: Arc<ResourceSource>,
-    streams: Arc<Quota>,
 }
 
 impl Xds {
@@ -157,12 +155,11 @@ impl Xds {
             authorizer,
             encoded: Mutex::default(),
         });
-        let streams = Quota::new(limits::XDS_STREAMS);
-        AggregatedDiscoveryServiceServer::new(Self { source, streams })
+        AggregatedDiscoveryServiceServer::new(Self { source })
     }
 
     /// Admits a new xDS stream: waits a moment if this node is still getting its data, authorizes
-    /// the client, and counts the stream against its quota until the guard is dropped. After a
+    /// the client, and counts the stream until the guard is dropped. After a
     /// refusal, clients go on with the endpoints that they have, and try again.
     async fn authorize<T>(&self, request: &Request<T>) -> Result<(XdsClient, StreamGuard), Status> {
         let extensions = request.extensions();
@@ -186,12 +183,8 @@ impl Xds {
             request.extensions(),
         )
         .await?;
-        let permit = self.streams.take(principal.quota_key(), 1);
-        let permit = permit.ok_or_else(|| {
-            Status::resource_exhausted("this caller has too many streams for xDS")
-        })?;
-        memory.charge_to(connection, principal.quota_key())?;
-        let guard = StreamGuard::new(names::XDS_STREAMS, permit, runtime);
+        memory.charge_to(connection, principal.quota_key());
+        let guard = StreamGuard::new(names::XDS_STREAMS, runtime);
 
         // An xDS client sends no Nacos set-up. This keeps its connection from being closed for it.
         connection.set_discovery();

@@ -8,4 +8,5 @@ mod target;
 pub use anonymous::{AnonymousAccess, AnonymousCaller};
 pub use operation::{Need, OperationId, Scope};
 pub use rules::{AccessRules, Account, ExternalIdentity, Session, Visibility};
+pub(crate) use target::implied_by;
 pub use target::{AccessTarget, Protected, ResourcePath};

@@ -1,16 +1,23 @@
 //! The resource that an operation accesses. It is derived from the decoded value that is executed,
 //! never from the raw request.
 
-use std::fmt;
+use std::{fmt, slice};
 
 use compact_str::CompactString;
-use roster_model::{ConfigKey, HostKey, ResourceKind, ServiceKey, WatchedName};
-use roster_wire::{ConfigRequest, Request};
+use roster_model::{ConfigKey, HostKey, Instance, ResourceKind, ServiceKey, WatchedName};
+use roster_wire::{ConfigRequest, InstanceOperation, Request};
+
+use super::OperationId;
 
 /// A value that only those with a permission may read or execute.
 pub trait Protected {
     /// The resource that the value reads or changes, against which permissions are checked.
     fn target(&self) -> AccessTarget;
+
+    /// Another operation whose effect the value has, and whose permission it needs too.
+    fn implied_operation(&self) -> Option<OperationId> {
+        None
+    }
 }
 
 /// The services or configs that an operation is for. `*` stands for all groups, or for everything
@@ -137,6 +144,10 @@ impl<T: Protected> Protected for &T {
     fn target(&self) -> AccessTarget {
         T::target(self)
     }
+
+    fn implied_operation(&self) -> Option<OperationId> {
+        T::implied_operation(self)
+    }
 }
 
 impl Protected for AccessTarget {
@@ -173,7 +184,24 @@ impl Protected for WatchedName {
     }
 }
 
+/// The operation that the registration of these ephemeral instances implies. With the label
+/// `roster.check`, an instance sets its own health check.
+pub(crate) fn implied_by(instances: &[Instance]) -> Option<OperationId> {
+    let asks_for_probe = instances.iter().any(Instance::asks_for_probe);
+    asks_for_probe.then_some(OperationId::SetHealthCheck)
+}
+
 impl Protected for Request {
+    fn implied_operation(&self) -> Option<OperationId> {
+        match self {
+            Self::Instance(_, InstanceOperation::Register(instance)) => {
+                implied_by(slice::from_ref(instance))
+            }
+            Self::Batch(_, published) => implied_by(published.instances()),
+            _ => None,
+        }
+    }
+
     fn target(&self) -> AccessTarget {
         match self {
             Self::Instance(service, _)

@@ -30,7 +30,7 @@ pub struct Configs {
     /// The number of configs in each namespace that has one.
     pub(crate) counts: NamespaceCounts,
     /// The same, including configs that have only gray releases.
-    quota_usage: NamespaceCounts,
+    pub(crate) quota_usage: NamespaceCounts,
     /// By the name of the gray release. So a beta comes before the tags.
     gray: OrdMap<(ConfigKey, CompactString), Arc<Config>>,
     /// By the revision of the change that ended them.
@@ -359,7 +359,7 @@ impl Configs {
     pub fn check<'a>(&self, new: impl IntoIterator<Item = &'a Config>) -> Result<(), ConfigError> {
         let mut counts = BTreeMap::new();
         for config in new {
-            config.check()?;
+            self.check_content(config)?;
 
             let namespace = &config.key.namespace;
             if let Some(limit) = self.quotas.configs.of(namespace)
@@ -373,11 +373,16 @@ impl Configs {
                     return Err(ConfigError::Quota(namespace.clone(), limit));
                 }
             }
+        }
+        Ok(())
+    }
 
-            let length = config.content.len();
-            if length > self.content_limit {
-                return Err(ConfigError::TooLong(length, self.content_limit));
-            }
+    /// Like [`Configs::check`] for one config, but without the quota.
+    pub(crate) fn check_content(&self, config: &Config) -> Result<(), ConfigError> {
+        config.check()?;
+        let length = config.content.len();
+        if length > self.content_limit {
+            return Err(ConfigError::TooLong(length, self.content_limit));
         }
         Ok(())
     }

@@ -17,4 +17,4 @@ pub use beats::{HealthCounts, Silence};
 pub(crate) use probes::{HealthChange, ProbeScheduler};
 pub use probes::{ProbeCounts, ProbeId, ScheduledProbe};
 pub(crate) use status_sync::StatusSync;
-pub use suspicion::{IdleScan, OverdueProvider, SuspicionAction, SuspicionDetector};
+pub use suspicion::{IdleScan, OverdueProvider, SuspicionAction, SuspicionDetector, Tenant};

@@ -15,14 +15,18 @@ use roster_model::{ClientId, Millis, Tick, limits};
 
 /// A living client on a working path answers a detection request within this time.
 const ROUND_TRIP_MILLIS: Millis = 500;
-/// The node doubts itself if so many hosts fall silent together...
-const MANY_HOSTS: usize = 3;
-/// ...and their providers have at least this share of the node's connections.
+/// The node doubts itself if so many hosts of one user, or providers of so many users, fall silent
+/// together...
+const MANY: usize = 3;
+/// ...and the silent providers have at least this share of the node's connections.
 const MANY_CONNECTIONS_PERCENT: usize = 5;
 /// For how long a provider's recoveries count after its last long silence.
 const DAMPING_MILLIS: Millis = 600_000;
 /// After so many recoveries, a provider's time to answer stops doubling.
 const MOST_DOUBLINGS: u32 = 3;
+
+/// The user of a connection. `None` for all that have no account.
+pub type Tenant = Option<CompactString>;
 
 /// What one scan of a node's connections has found.
 #[derive(Debug, Default)]
@@ -31,8 +35,9 @@ pub struct IdleScan {
     pub connections: usize,
     /// The time of the newest message on any of them.
     pub last_message: Tick,
-    /// Whether all connections may belong to one process, so that no other client can be heard.
-    pub is_one_process: bool,
+    /// The users whose connections may all belong to one process. A node cannot expect to hear
+    /// another client of theirs.
+    pub single_process_users: BTreeSet<Tenant>,
     /// Whether the node is saturated, so that answers may be waiting in its sockets.
     pub is_saturated: bool,
     /// The providers that are [overdue](SuspicionDetector::is_overdue), if their SDKs answer
@@ -43,7 +48,9 @@ pub struct IdleScan {
 /// A provider whose health check is overdue.
 #[derive(Debug, PartialEq, Eq)]
 pub struct OverdueProvider {
-    /// The address of the machine on which the provider runs.
+    /// Its user.
+    pub user: Tenant,
+    /// The address of the machine on which the provider claims to run.
     pub host: CompactString,
     /// When the provider last sent something.
     pub last_message: Tick,
@@ -151,11 +158,10 @@ impl SuspicionDetector {
         }
 
         // The first signs of a shared silence only delay verdicts: they may be short pauses.
-        if self.is_silence_shared(now, &scan, self.time_to_answer()) {
-            self.excuse_recent(&mut actions);
-        } else if !self.is_silence_shared(now, &scan, ROUND_TRIP_MILLIS) {
-            self.suspect_unanswered(&scan, &mut actions);
-        }
+        let excused = self.users_with_shared_silence(now, &scan, self.time_to_answer());
+        let delayed = self.users_with_shared_silence(now, &scan, ROUND_TRIP_MILLIS);
+        self.excuse_recent(&excused, &mut actions);
+        self.suspect_unanswered(&scan, &delayed, &mut actions);
 
         for (client, provider) in scan.overdue {
             if !self.pending.contains_key(&client) {
@@ -208,31 +214,50 @@ impl SuspicionDetector {
         least..=self.timeout + self.time_to_answer()
     }
 
-    /// Whether so many recent requests are unanswered for at least `least` that a fault near this
-    /// node is the likelier cause.
-    fn is_silence_shared(&self, now: Tick, scan: &IdleScan, least: Millis) -> bool {
+    /// The users with so many recent requests unanswered for at least `least` that a fault near
+    /// this node is the likelier cause.
+    ///
+    /// Clients name their hosts themselves. So hosts count only for their own user, and one user
+    /// alone cannot make the silence of another look shared.
+    fn users_with_shared_silence(
+        &self,
+        now: Tick,
+        scan: &IdleScan,
+        least: Millis,
+    ) -> BTreeSet<Tenant> {
         let recent = self.recent_waits(least);
-        let mut silent = 0;
-        let mut hosts = BTreeSet::new();
+        let mut hosts_by_user = BTreeMap::<&Tenant, Vec<&str>>::new();
         for request in self.pending.values() {
             if recent.contains(&request.waited) {
-                silent += 1;
-                hosts.insert(&request.provider.host);
+                let OverdueProvider { user, host, .. } = &request.provider;
+                hosts_by_user.entry(user).or_default().push(host);
             }
         }
 
-        let are_many = hosts.len() >= MANY_HOSTS
-            && silent * 100 >= scan.connections * MANY_CONNECTIONS_PERCENT;
+        let silent: usize = hosts_by_user.values().map(Vec::len).sum();
+        let is_large_part = silent * 100 >= scan.connections * MANY_CONNECTIONS_PERCENT;
         let hears_nobody = self.is_overdue(now, scan.last_message + ROUND_TRIP_MILLIS);
-        are_many || (hears_nobody && silent > 1 && !scan.is_one_process)
+        let are_many_users = hosts_by_user.len() >= MANY;
+        hosts_by_user.retain(|user, hosts| {
+            let are_many_hosts = BTreeSet::from_iter(&*hosts).len() >= MANY;
+            let are_several_processes =
+                hosts.len() > 1 && !scan.single_process_users.contains(user);
+            (is_large_part && (are_many_users || are_many_hosts))
+                || (hears_nobody && (are_many_users || are_several_processes))
+        });
+        hosts_by_user.into_keys().cloned().collect()
     }
 
-    /// Excuses the providers that fell silent together. They stay excused until they are heard,
-    /// because the connections of a repaired network recover one by one.
-    fn excuse_recent(&mut self, actions: &mut Vec<(ClientId, SuspicionAction)>) {
+    /// Excuses the providers of `users` that fell silent together. They stay excused until they are
+    /// heard, because the connections of a repaired network recover one by one.
+    fn excuse_recent(
+        &mut self,
+        users: &BTreeSet<Tenant>,
+        actions: &mut Vec<(ClientId, SuspicionAction)>,
+    ) {
         let recent = self.recent_waits(ROUND_TRIP_MILLIS);
         for (client, request) in &mut self.pending {
-            if !recent.contains(&request.waited) {
+            if !recent.contains(&request.waited) || !users.contains(&request.provider.user) {
                 continue;
             }
             if request.verdict == Verdict::Suspected {
@@ -242,10 +267,11 @@ impl SuspicionDetector {
         }
     }
 
-    /// Suspects the providers whose time to answer is over.
+    /// Suspects the providers whose time to answer is over, except those of `delayed` users.
     fn suspect_unanswered(
         &mut self,
         scan: &IdleScan,
+        delayed: &BTreeSet<Tenant>,
         actions: &mut Vec<(ClientId, SuspicionAction)>,
     ) {
         let time_to_answer = self.time_to_answer();
@@ -255,15 +281,16 @@ impl SuspicionDetector {
                 .get(client)
                 .map_or(0, |damping| damping.recoveries);
             let is_late = request.waited >= time_to_answer << recoveries;
-            if request.verdict != Verdict::Undecided || !is_late {
+            let user = &request.provider.user;
+            if request.verdict != Verdict::Undecided || !is_late || delayed.contains(user) {
                 continue;
             }
 
             // A provider that has not been heard since a long pause of this node may have moved.
             let may_have_moved = request.provider.last_message < self.resumed;
             // A message of another client shows that an answer could have arrived.
-            let is_reachable =
-                scan.is_one_process || scan.last_message >= request.sent + ROUND_TRIP_MILLIS;
+            let is_reachable = scan.single_process_users.contains(user)
+                || scan.last_message >= request.sent + ROUND_TRIP_MILLIS;
             if is_reachable && !may_have_moved {
                 request.verdict = Verdict::Suspected;
                 actions.push((client.clone(), SuspicionAction::Suspect));
@@ -289,7 +316,8 @@ mod tests {
         now: Tick,
         last_messages: Vec<Tick>,
         providers_per_host: usize,
-        is_one_process: bool,
+        user_of: fn(usize) -> Tenant,
+        single_process_users: BTreeSet<Tenant>,
         is_saturated: bool,
     }
 
@@ -305,7 +333,8 @@ mod tests {
                     .map(|n| Tick(n * 5_000 / providers))
                     .collect(),
                 providers_per_host: 1,
-                is_one_process: providers == 1,
+                user_of: |_| None,
+                single_process_users: BTreeSet::from_iter((providers == 1).then_some(None)),
                 is_saturated: false,
             };
             assert_eq!(scene.pass(20_000, 0..0), [], "nobody is asked at rest");
@@ -319,7 +348,7 @@ mod tests {
                 self.now = self.now + SuspicionDetector::SCAN_MILLIS;
                 let mut scan = IdleScan {
                     connections: self.last_messages.len(),
-                    is_one_process: self.is_one_process,
+                    single_process_users: self.single_process_users.clone(),
                     is_saturated: self.is_saturated,
                     ..IdleScan::default()
                 };
@@ -331,6 +360,7 @@ mod tests {
                     scan.last_message = scan.last_message.max(*last_message);
                     if self.detector.is_overdue(self.now, *last_message) {
                         let provider = OverdueProvider {
+                            user: (self.user_of)(number),
                             host: (number / self.providers_per_host).to_compact_string(),
                             last_message: *last_message,
                         };
@@ -424,6 +454,29 @@ mod tests {
     }
 
     #[test]
+    fn the_silent_hosts_of_one_user_do_not_excuse_another() {
+        for providers in [4, 10] {
+            let mut scene = Scene::new(providers);
+            scene.user_of = |number| Some(if number == 3 { "bob" } else { "ann" }.into());
+            scene.single_process_users.insert(Some("bob".into()));
+            let actions = scene.pass(12_500, 0..4);
+            let suspected = count(&actions, Suspect) - count(&actions, Clear);
+            assert_eq!(suspected, 1, "{actions:?}");
+            assert_eq!(
+                scene.detector.pending[&ClientId::from("3")].verdict,
+                Verdict::Suspected
+            );
+        }
+    }
+
+    #[test]
+    fn an_outage_is_recognized_if_each_user_has_only_one_host_in_it() {
+        let mut scene = Scene::new(100);
+        scene.user_of = |number| Some(number.to_compact_string());
+        assert!(!scene.pass(25_000, 1..31).contains(&Suspect));
+    }
+
+    #[test]
     fn short_pauses_of_other_hosts_excuse_nobody() {
         let mut scene = Scene::new(10);
         assert_eq!(scene.pass(8_250, 0..1), [Ask, Suspect]);
@@ -434,7 +487,7 @@ mod tests {
     #[test]
     fn the_only_process_of_a_node_is_suspected_on_all_its_connections() {
         let mut scene = Scene::new(2);
-        scene.is_one_process = true;
+        scene.single_process_users.insert(None);
         assert_eq!(scene.pass(25_000, 0..2), [Ask, Ask, Suspect, Suspect]);
     }
 

@@ -32,12 +32,18 @@ pub(super) fn check_command(
     }
 
     match change {
+        Proposal::Config(ConfigOperation::Publish { config, .. }) if command.is_restore => {
+            configs.check_content(config)?;
+        }
         Proposal::Config(ConfigOperation::Publish { config, .. }) => configs.check([&**config])?,
         Proposal::Config(ConfigOperation::Remove { by, .. }) => by.check()?,
         _ => check_parts(change)?,
     }
     let namespace = description.namespace.as_deref();
     command.limits = Some(configs.quotas().storage_limits(namespace));
+    if !command.is_restore {
+        registry.check_persistent_quota(change)?;
+    }
     registry.validate(change)
 }
 

@@ -54,8 +54,8 @@ impl DryRun {
     }
 
     /// Validates and applies a proposal. Returns false if the validation has dropped it.
-    pub fn propose(&mut self, change: Proposal) -> Result<bool, RegistryError> {
-        let mut command = Command::from(change);
+    pub fn propose(&mut self, command: impl Into<Command>) -> Result<bool, RegistryError> {
+        let mut command = command.into();
         if !check_command(&mut command, self.version, &self.configs, &self.registry)? {
             return Ok(false);
         }

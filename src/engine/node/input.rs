@@ -15,9 +15,9 @@ use roster_wire::{
 };
 
 use crate::{
-    acl::{AccessTarget, Protected, Visibility},
+    acl::{AccessTarget, OperationId, Protected, Visibility, implied_by},
     health::ProbeId,
-    node::{Poll, Write},
+    node::{Poll, Write, WriteOperation},
     push::{EncodedPushes, PushNo},
     registry::{ClientNo, ServiceNo},
     serving::RaftFacts,
@@ -218,6 +218,19 @@ impl Protected for Input {
         match self {
             Self::Write(write) => write.service.target(),
             _ => AccessTarget::Server,
+        }
+    }
+
+    fn implied_operation(&self) -> Option<OperationId> {
+        let Self::Write(write) = self else {
+            return None;
+        };
+        match &write.what {
+            WriteOperation::Register(published) => implied_by(published.instances()),
+            WriteOperation::RegisterBeating(instance) | WriteOperation::Beat(Some(instance)) => {
+                implied_by(std::slice::from_ref(instance))
+            }
+            WriteOperation::Beat(None) | WriteOperation::Deregister => None,
         }
     }
 }

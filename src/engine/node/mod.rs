@@ -42,14 +42,15 @@ pub use polling::Poll;
 pub use publish::{Write, WriteOperation};
 pub use reader::{ListSnapshot, Namespaces, Reader};
 use roster_model::{
-    Cause, ClientId, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NodeId, Now,
-    SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
+    Cause, ClientId, ClusterVersion, HybridClock, HybridTime, Incarnation, Millis, NamespaceQuotas,
+    NodeId, Now, SharedClock, SteadyTime, Tick, Version, WatchedName, limits,
 };
 use strum::{IntoDiscriminant as _, VariantNames as _};
 
 use self::{address_reuse::AddressReuse, proxy_outage::ProxyOutages};
 use crate::{
     NamespaceCounts,
+    acl::Visibility,
     distro::{ClientHold, Distro, DistroCounts, LeaseSettings},
     health::{Beats, HealthCounts, ProbeCounts, ProbeScheduler, StatusSync},
     membership::{MemberSettings, Members},
@@ -151,6 +152,21 @@ pub struct NamespaceStats {
     pub sizes: NamespaceSizes,
     /// How many configs there are.
     pub configs: NamespaceCounts,
+}
+
+/// What counts against the limits that the engine enforces.
+#[derive(Debug)]
+pub struct QuotaStats {
+    /// The quotas of namespaces.
+    pub quotas: Arc<NamespaceQuotas>,
+    /// The instances that count against them, including copies from earlier connections.
+    pub instances: NamespaceCounts,
+    /// The configs that count against them.
+    pub configs: NamespaceCounts,
+    /// The bytes that a gRPC client may use.
+    pub client_limit: usize,
+    /// The user with the most fuzzy watch patterns, their number, and its limit.
+    pub patterns: Option<(Visibility, usize, usize)>,
 }
 
 /// The whole state of one node: the registry, and the parts that replicate, push and expire its
@@ -565,6 +581,17 @@ impl Node {
         NamespaceStats {
             sizes: self.registry.namespace_sizes.clone(),
             configs: self.reader.configs().counts,
+        }
+    }
+
+    /// A snapshot of what counts against the engine's limits.
+    pub fn quota_stats(&self) -> QuotaStats {
+        QuotaStats {
+            quotas: self.registry.quota.limits.clone(),
+            instances: self.registry.quota.counts.clone(),
+            configs: self.reader.configs().quota_usage,
+            client_limit: self.registry.client_limit(),
+            patterns: self.fuzzy_watches.largest_user(),
         }
     }
 

@@ -147,18 +147,27 @@ impl FuzzyWatches {
             return Ok(());
         }
 
-        // A user gets three quarters of what the others leave, so that room stays for the next one.
         let used = self.quota_used.get(user).copied().unwrap_or_default();
-        let used_by_others = self.charged_to.len() - used;
-        let left_by_others = limits::PATTERNS - used_by_others;
-        let quota = (left_by_others * 3).div_ceil(4);
-        if used >= quota {
+        if used >= self.quota_beside_others(used) {
             return Err(RegistryError::TooManyPatterns);
         }
 
         self.quota_used.insert(user.clone(), used + 1);
         self.charged_to.insert(pattern.clone(), user.clone());
         Ok(())
+    }
+
+    /// The quota of a user that has `used` patterns: three quarters of what the others leave, so
+    /// that room stays for the next one.
+    fn quota_beside_others(&self, used: usize) -> usize {
+        let left_by_others = limits::PATTERNS - (self.charged_to.len() - used);
+        (left_by_others * 3).div_ceil(4)
+    }
+
+    /// The user with the most patterns, their number, and its quota.
+    pub(crate) fn largest_user(&self) -> Option<(Visibility, usize, usize)> {
+        let (user, &used) = self.quota_used.iter().max_by_key(|(_, used)| **used)?;
+        Some((user.clone(), used, self.quota_beside_others(used)))
     }
 
     /// Takes a pattern off the quota of the user to whom it was charged.

@@ -208,7 +208,7 @@ pub struct Registry {
     /// Without the numbers that [`Registry::size`] takes from elsewhere.
     size: RegistrySize,
     pub(crate) namespace_sizes: NamespaceSizes,
-    quota: InstanceQuota,
+    pub(crate) quota: InstanceQuota,
     /// The time of the current change.
     now: Tick,
     changes: ChangeBatch,

@@ -13,23 +13,27 @@ use crate::registry::{Registry, ServiceNo};
 const SEARCHED_AT_ONCE: usize = 1_024;
 
 impl Registry {
-    /// Checks a proposal against this node's registry. A persistent registration fails beyond the
-    /// quota or for an ephemeral service, and changes of service settings have their own checks.
+    /// Fails if a proposal registers an instance beyond the quota of its namespace.
+    pub(crate) fn check_persistent_quota(&self, proposal: &Proposal) -> Result<(), RegistryError> {
+        let Proposal::Instance(PersistentOperation::Register { service, instance }) = proposal
+        else {
+            return Ok(());
+        };
+        let client = ClientId::persistent(&instance.ip, instance.port);
+        let replaced = self
+            .numbers(service, &client)
+            .and_then(|(service, client)| self.publisher(service, client));
+        let replaced = usize::from(replaced.is_some());
+        self.check_quota(service, std::slice::from_ref(instance), replaced)
+    }
+
+    /// Checks a proposal against this node's registry. A persistent registration fails for an
+    /// ephemeral service, and changes of service settings have their own checks.
     /// All other kinds pass. Returns `false` if the proposal would change nothing.
     pub(crate) fn validate(&self, proposal: &Proposal) -> Result<bool, RegistryError> {
         match proposal {
             Proposal::Metadata(operation) => self.validate_operation(operation),
-            Proposal::Instance(PersistentOperation::Register { service, instance }) => {
-                let client = ClientId::persistent(&instance.ip, instance.port);
-                let replaced = self
-                    .numbers(service, &client)
-                    .and_then(|(service, client)| self.publisher(service, client));
-                self.check_quota(
-                    service,
-                    std::slice::from_ref(instance),
-                    usize::from(replaced.is_some()),
-                )?;
-
+            Proposal::Instance(PersistentOperation::Register { service, .. }) => {
                 if let Some(number) = self.listed(service) {
                     let view = self.service(number).lock();
                     // A service whose last instances were all imported takes either kind.

@@ -12,13 +12,18 @@ const RECONNECT_QUOTA_FACTOR: usize = 4;
 
 /// The quota and the number of instances of each namespace.
 #[derive(Clone, Debug, Default)]
-pub(super) struct InstanceQuota {
-    limits: Arc<NamespaceQuotas>,
+pub(crate) struct InstanceQuota {
+    pub(crate) limits: Arc<NamespaceQuotas>,
     /// Also counts namespaces without a quota, because a reload may give them one.
-    pub(super) counts: NamespaceCounts,
+    pub(crate) counts: NamespaceCounts,
 }
 
 impl Registry {
+    /// The bytes that the instances and subscriptions of a gRPC client may use.
+    pub(crate) fn client_limit(&self) -> usize {
+        self.limits.client
+    }
+
     /// Replaces the quotas. Instances beyond a new quota stay.
     pub(crate) fn set_quotas(&mut self, limits: Arc<NamespaceQuotas>) {
         self.quota.limits = limits;

@@ -372,6 +372,12 @@ impl Views {
         client.map_or(0, |client| client.lock().publishes.len())
     }
 
+    /// The memory of the instances and subscriptions of a client, in bytes.
+    pub fn client_bytes(&self, id: &ClientId) -> usize {
+        let client = self.index.read().clients.get(id).cloned();
+        client.map_or(0, |client| client.lock().used_bytes)
+    }
+
     /// The attributes, publications and subscriptions of a client, if it exists.
     pub fn client(&self, id: &ClientId) -> Option<ClientDetail> {
         let client = self.index.read().clients.get(id)?.clone();

@@ -42,6 +42,7 @@ impl State {
             changes: Vec::new(),
             pairs: Vec::new(),
             limits: command.limits,
+            is_restore: command.is_restore,
             undo: Vec::new(),
             refusal: None,
         };
@@ -96,6 +97,8 @@ pub(super) struct Edit<'a> {
     pub(super) pairs: Vec<Pair>,
     /// The limits that the proposal has brought along, if any.
     limits: Option<StorageLimits>,
+    /// Whether only the total limits the proposal.
+    is_restore: bool,
     /// Under limits: each changed key with the encoding of its earlier value, the oldest first.
     undo: Vec<(CommittedKey, Option<Bytes>)>,
     /// The limit that a value has exceeded. Then no further values are stored.
@@ -391,10 +394,7 @@ impl Edit<'_> {
                     return Outcome::Refused(RegistryError::NamespaceExists(namespace.id));
                 }
 
-                let namespaces = self
-                    .state
-                    .keys_of_kind_from(CommittedKey::Namespace("".into()));
-                if namespaces.count() >= limits::NAMESPACES {
+                if self.state.count_namespaces() >= limits::NAMESPACES {
                     return Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES));
                 }
                 self.put(CommittedValue::Namespace(namespace));
@@ -422,13 +422,15 @@ impl Edit<'_> {
 
     /// Stores a value. If it differs from the old one, records the change for the registry and the
     /// disk. If it exceeds a limit, the whole proposal is refused in the end.
-    pub(super) fn put(&mut self, value: CommittedValue) {
+    pub(super) fn put(&mut self, mut value: CommittedValue) {
         if self.refusal.is_some() {
             return;
         }
 
+        // A value from a backup or from the history may have been in the reserve.
+        value.set_in_reserve(false);
         let inserted = match self.limits {
-            Some(limits) => self.insert_within(limits, &value),
+            Some(limits) => self.insert_or_use_reserve(limits, &mut value),
             None => Ok(self.state.insert(&value)),
         };
         match inserted {
@@ -442,8 +444,37 @@ impl Edit<'_> {
         }
     }
 
-    /// Inserts a value so that it can be undone. Fails if the value is too large, or if it has made
-    /// its account grow beyond the limit.
+    /// Like [`Self::insert_within`], but a repair goes to the reserve if its namespace is full.
+    fn insert_or_use_reserve(
+        &mut self,
+        limits: StorageLimits,
+        value: &mut CommittedValue,
+    ) -> Result<Option<Pair>, StorageError> {
+        match self.insert_within(limits, value) {
+            Err(full @ StorageError::Full { .. }) if self.is_repair(value) => {
+                value.set_in_reserve(true);
+                self.insert_within(limits, value).map_err(|_| full)
+            }
+            inserted => inserted,
+        }
+    }
+
+    /// Whether a value steers traffic, takes a config back to a former content, or replaces a value
+    /// that did. This does not depend on the request, because Nacos tools roll back by publishing.
+    fn is_repair(&self, value: &CommittedValue) -> bool {
+        let is_repair = match value {
+            CommittedValue::Override { value, .. } => {
+                value.weight.is_some() || value.enabled.is_some()
+            }
+            CommittedValue::Config(config) => self.was_published(config),
+            _ => return false,
+        };
+        let stored = || self.state.get(&value.key());
+        is_repair || stored().is_some_and(|stored| stored.is_in_reserve())
+    }
+
+    /// Inserts a value so that it can be undone. Fails, and changes nothing, if the value is too
+    /// large, or if it would make its account grow beyond the limit.
     fn insert_within(
         &mut self,
         limits: StorageLimits,
@@ -453,18 +484,23 @@ impl Edit<'_> {
         check_size(value, bytes.len())?;
 
         let key = value.key();
+        let account = match Account::of(&key, value.is_in_reserve()) {
+            Account::Namespace(_) if self.is_restore => Account::Cluster,
+            account => account,
+        };
         let earlier = self.state.encoded(&key);
-        let usage_before = self.state.usage.sum();
+        let bytes_before = self.state.usage.bytes(account);
         let pair = self.state.insert_encoded(value, bytes);
 
         // Above a limit, a change that needs no more room still passes.
-        let room = if self.state.usage.sum() > usage_before {
-            self.state.usage.check(Account::of(&key), limits)
-        } else {
-            Ok(())
-        };
+        if self.state.usage.bytes(account) > bytes_before
+            && let Err(full) = self.state.usage.check(account, limits)
+        {
+            self.state.revert(&key, earlier);
+            return Err(full);
+        }
         self.undo.push((key, earlier));
-        room.map(|()| pair)
+        Ok(pair)
     }
 
     /// Removes a value. If it existed, records the change for the registry and the disk.

@@ -1,5 +1,7 @@
 //! Applies changes of configs, and keeps their former versions and what was last applied to them.
 
+use std::sync::Arc;
+
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
@@ -15,18 +17,36 @@ use crate::{namespace_counts::NamespaceCounts, state_machine::apply::Edit};
 pub(super) struct FormerConfigs {
     /// By the revision of the change that ended them.
     by_revision: OrdMap<u64, FormerEntry>,
-    /// Those revisions in each namespace, so its oldest version is its first.
-    by_namespace: OrdSet<(CompactString, u64)>,
+    /// The number of versions and the bytes of each history.
+    sizes: OrdMap<HistoryId, (usize, usize)>,
+    /// The histories of each namespace by these sizes, so its longest is its last.
+    by_length: OrdSet<(CompactString, (usize, usize), HistoryId)>,
     namespace_bytes: NamespaceCounts,
     /// The namespaces by their bytes, so the largest is the last.
     by_size: OrdSet<(usize, CompactString)>,
     bytes: usize,
 }
 
+/// The former versions of a config, or those of its gray releases. These are counted apart, so that
+/// trying a gray release never removes the version to go back to.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct HistoryId {
+    key: Arc<ConfigKey>,
+    is_gray: bool,
+}
+
+impl HistoryId {
+    fn of(config: &Config) -> Self {
+        Self {
+            key: Arc::new(config.key.clone()),
+            is_gray: config.audience != Audience::All,
+        }
+    }
+}
+
 #[derive(Clone, Debug)]
 struct FormerEntry {
-    key: ConfigKey,
-    is_gray: bool,
+    history: HistoryId,
     bytes: usize,
 }
 
@@ -35,23 +55,31 @@ impl FormerConfigs {
     pub(super) fn insert(&mut self, FormerConfig { end, config }: &FormerConfig, bytes: usize) {
         self.remove(end.revision);
 
-        let namespace = &config.key.namespace;
-        self.by_namespace.insert((namespace.clone(), end.revision));
-        self.count(namespace, bytes, 0);
-
-        let entry = FormerEntry {
-            key: config.key.clone(),
-            is_gray: config.audience != Audience::All,
-            bytes,
-        };
-        self.by_revision.insert(end.revision, entry);
+        let history = HistoryId::of(config);
+        self.count(&history.key.namespace, bytes, 0);
+        self.resize(&history, |(versions, sum)| (versions + 1, sum + bytes));
+        self.by_revision
+            .insert(end.revision, FormerEntry { history, bytes });
     }
 
     /// Removes the former version that ended at revision `until`.
     pub(super) fn remove(&mut self, until: u64) {
-        if let Some(FormerEntry { key, bytes, .. }) = self.by_revision.remove(&until) {
-            self.count(&key.namespace, 0, bytes);
-            self.by_namespace.remove(&(key.namespace, until));
+        if let Some(FormerEntry { history, bytes }) = self.by_revision.remove(&until) {
+            self.count(&history.key.namespace, 0, bytes);
+            self.resize(&history, |(versions, sum)| (versions - 1, sum - bytes));
+        }
+    }
+
+    /// Adjusts the size of a history, and so its place among those of its namespace.
+    fn resize(&mut self, history: &HistoryId, change: impl Fn((usize, usize)) -> (usize, usize)) {
+        let place = |size| (history.key.namespace.clone(), size, history.clone());
+        let before = self.sizes.remove(history).unwrap_or_default();
+        self.by_length.remove(&place(before));
+
+        let after @ (versions, _) = change(before);
+        if versions > 0 {
+            self.sizes.insert(history.clone(), after);
+            self.by_length.insert(place(after));
         }
     }
 
@@ -69,17 +97,18 @@ impl FormerConfigs {
         }
     }
 
-    /// The version that has to go, if the history is above its limit: the oldest of the namespace
-    /// with the most bytes. So no namespace can push out the history of a smaller one.
-    fn next_to_drop(&self) -> Option<CommittedKey> {
+    /// The history that has to lose a version, if all together are above their limit: in the
+    /// namespace with the most bytes, the one with the most versions, or else the most bytes.
+    fn next_to_trim(&self) -> Option<HistoryId> {
         if self.bytes <= limits::FORMER_CONFIG_BYTES {
             return None;
         }
 
         let (_, largest) = self.by_size.get_max()?;
-        let (_, oldest) = self.by_namespace.range((largest.clone(), 0_u64)..).next()?;
-        let entry = self.by_revision.get(oldest)?;
-        Some(CommittedKey::FormerConfig(entry.key.clone(), *oldest))
+        let (.., any_history) = self.by_length.get_min()?;
+        let end = (largest.clone(), (usize::MAX, 0), any_history.clone());
+        let (.., longest) = self.by_length.get_prev(&end)?;
+        Some(longest.clone())
     }
 }
 
@@ -368,44 +397,48 @@ impl Edit<'_> {
         names.filter(|name| !name.is_empty()).collect()
     }
 
-    /// Adds a replaced or removed version to the history. Then drops the oldest versions beyond the
-    /// limit for one config, and those of the largest namespaces beyond the total size limit.
+    /// Whether the history of a config has its content.
+    pub(super) fn was_published(&self, config: &Config) -> bool {
+        self.state.former_configs(&config.key).any(|until| {
+            let former = self.state.get(&CommittedKey::FormerConfig(config.key.clone(), until));
+            matches!(former, Some(CommittedValue::FormerConfig(former)) if former.config.md5 == config.md5)
+        })
+    }
+
+    /// Adds a replaced or removed version to the history. Then drops old versions beyond the limit
+    /// for one config, and beyond the total size limit.
     fn add_former_version(&mut self, config: Config, by: ChangedBy, is_removal: bool) {
-        let key = config.key.clone();
+        let history = HistoryId::of(&config);
         let end = VersionEnd {
             revision: self.next_revision(),
             by,
             is_removal,
         };
-        let is_gray = config.audience != Audience::All;
         self.put(CommittedValue::FormerConfig(Box::new(FormerConfig {
             end,
             config,
         })));
 
-        self.trim_history_of(key, is_gray);
-        self.trim_total_history();
+        let size = self.state.former.sizes.get(&history);
+        if size.is_some_and(|(versions, _)| *versions > limits::FORMER_CONFIGS) {
+            self.drop_oldest_version(&history);
+        }
+        while let Some(longest) = self.state.former.next_to_trim() {
+            self.drop_oldest_version(&longest);
+        }
     }
 
-    /// Drops the oldest former version of a config if it has one too many. Gray releases are
-    /// counted apart, so that trying them never removes the version to go back to.
-    fn trim_history_of(&mut self, key: ConfigKey, is_gray: bool) {
+    fn drop_oldest_version(&mut self, history: &HistoryId) {
         let by_revision = &self.state.former.by_revision;
-        let same_kind = self.state.former_configs(&key).filter(|revision| {
+        let oldest = self.state.former_configs(&history.key).find(|revision| {
             by_revision
                 .get(revision)
-                .is_some_and(|entry| entry.is_gray == is_gray)
+                .is_some_and(|entry| entry.history == *history)
         });
-        let beyond_limit = same_kind.rev().nth(limits::FORMER_CONFIGS);
-        if let Some(oldest) = beyond_limit {
-            self.remove(CommittedKey::FormerConfig(key, oldest));
-        }
-    }
-
-    /// Drops former versions until all of them fit the size limit.
-    fn trim_total_history(&mut self) {
-        while let Some(key) = self.state.former.next_to_drop() {
-            self.remove(key);
-        }
+        let oldest = oldest.expect("the index has only histories with a version");
+        self.remove(CommittedKey::FormerConfig(
+            ConfigKey::clone(&history.key),
+            oldest,
+        ));
     }
 }

@@ -62,14 +62,17 @@ pub struct State {
 struct Contribution {
     hash: u64,
     charge: usize,
+    in_reserve: bool,
 }
 
 impl Contribution {
     /// That of an encoded value under the encoded key `name`.
     fn of_encoded(name: &[u8], bytes: &Bytes) -> Self {
+        let value = decoded(bytes);
         Self {
             hash: pair_hash(name, bytes),
-            charge: charge(&decoded(bytes), name.len(), bytes.len()),
+            charge: charge(&value, name.len(), bytes.len()),
+            in_reserve: value.is_in_reserve(),
         }
     }
 
@@ -78,6 +81,7 @@ impl Contribution {
         Self {
             hash: stored.hash(),
             charge: instance_charge(stored.instance(), name.len()),
+            in_reserve: false,
         }
     }
 }
@@ -136,6 +140,12 @@ impl State {
         expired
     }
 
+    /// The number of created namespaces.
+    pub fn count_namespaces(&self) -> usize {
+        self.keys_of_kind_from(CommittedKey::Namespace("".into()))
+            .count()
+    }
+
     /// Whether there is any value that a cluster does not write by itself.
     pub fn has_user_data(&self) -> bool {
         self.instances.count > 0
@@ -181,11 +191,13 @@ impl State {
             let key_bytes = value_key(&key).len();
             let added = config_charge(config, key_bytes);
             let removed = match self.get(&key) {
-                Some(CommittedValue::Config(stored)) => config_charge(&stored, key_bytes),
+                Some(CommittedValue::Config(stored)) if !stored.in_reserve => {
+                    config_charge(&stored, key_bytes)
+                }
                 _ => 0,
             };
 
-            let account = Account::of(&key);
+            let account = Account::of(&key, false);
             usage.update(account, added, removed);
             if added > removed {
                 usage.check(account, quotas.storage_limits(key.namespace()))?;
@@ -359,8 +371,12 @@ impl State {
             }
         };
 
-        let removed = old.map_or(0, |old| old.charge);
-        self.usage.update(Account::of(&key), added, removed);
+        if let Some(old) = old {
+            self.usage
+                .update(Account::of(&key, old.in_reserve), 0, old.charge);
+        }
+        self.usage
+            .update(Account::of(&key, value.is_in_reserve()), added, 0);
         self.replace_hash(old.map(|old| old.hash), Some(hash))
             .then_some((name, Some(bytes)))
     }
@@ -391,7 +407,8 @@ impl State {
             self.former.remove(*until);
         }
 
-        self.usage.update(Account::of(key), 0, old.charge);
+        self.usage
+            .update(Account::of(key, old.in_reserve), 0, old.charge);
         self.replace_hash(Some(old.hash), None);
         Some((name, None))
     }

@@ -39,8 +39,9 @@ pub(super) enum Account<'a> {
     /// What admins and the cluster itself must always be able to change. It is a part of the total,
     /// but is limited only in number and by the size of each value.
     Administration,
-    /// The drains of a namespace and its hosts in maintenance, which have a reserve.
-    Drains(&'a str),
+    /// A namespace's part of the reserve for repairs: its drains, its hosts in maintenance, and the
+    /// overrides and rollbacks for which it had no room.
+    Repairs(&'a str),
     /// The logouts of external identities, which have a reserve.
     Logouts,
     /// The former versions of configs, and the audit records. Old ones are dropped instead of
@@ -49,8 +50,11 @@ pub(super) enum Account<'a> {
 }
 
 impl<'a> Account<'a> {
-    /// The account of the value with this key.
-    pub(super) fn of(key: &'a CommittedKey) -> Self {
+    /// The account of the value with this key, which may be `in_reserve`.
+    pub(super) fn of(key: &'a CommittedKey, in_reserve: bool) -> Self {
+        if in_reserve && let Some(namespace) = key.namespace() {
+            return Self::Repairs(namespace);
+        }
         match key {
             CommittedKey::Service(_)
             | CommittedKey::Cluster(..)
@@ -70,8 +74,8 @@ impl<'a> Account<'a> {
             | CommittedKey::ClusterVersion
             | CommittedKey::LastBackup
             | CommittedKey::EvictedMembers => Self::Administration,
-            CommittedKey::Drained(service, _) => Self::Drains(&service.namespace),
-            CommittedKey::Maintenance(host) => Self::Drains(&host.namespace),
+            CommittedKey::Drained(service, _) => Self::Repairs(&service.namespace),
+            CommittedKey::Maintenance(host) => Self::Repairs(&host.namespace),
             CommittedKey::ExternalLogouts(_) => Self::Logouts,
             CommittedKey::FormerConfig(..)
             | CommittedKey::AuditRecord(_)
@@ -295,7 +299,7 @@ impl Pool {
 #[derive(Clone, Debug, Default)]
 pub(super) struct Usage {
     data: Pool,
-    drains: Pool,
+    repairs: Pool,
     logouts: usize,
 }
 
@@ -305,16 +309,21 @@ impl Usage {
         match account {
             Account::Namespace(id) => self.data.update(Some(id), added, removed),
             Account::Cluster | Account::Administration => self.data.update(None, added, removed),
-            Account::Drains(id) => self.drains.update(Some(id), added, removed),
+            Account::Repairs(id) => self.repairs.update(Some(id), added, removed),
             Account::Logouts => self.logouts = self.logouts + added - removed,
             Account::History => {}
         }
     }
 
-    /// The bytes of all accounts together. A change of one value makes this grow exactly if its
-    /// account grows.
-    pub(super) fn sum(&self) -> usize {
-        self.data.total + self.drains.total + self.logouts
+    /// The bytes in an account. 0 for those that refuse nothing.
+    pub(super) fn bytes(&self, account: Account<'_>) -> usize {
+        match account {
+            Account::Namespace(id) => self.data.by_namespace.get(id),
+            Account::Cluster => self.data.total,
+            Account::Repairs(id) => self.repairs.by_namespace.get(id),
+            Account::Logouts => self.logouts,
+            Account::Administration | Account::History => 0,
+        }
     }
 
     /// Fails if an account is above its limit.
@@ -335,27 +344,25 @@ impl Usage {
 
     /// How full an account is. `None` for those that refuse nothing.
     fn level(&self, account: Account<'_>, limits: StorageLimits) -> Option<StorageLevel> {
-        let (scope, bytes, limit) = match account {
+        let (scope, limit) = match account {
             Account::Namespace(id) => {
-                let bytes = self.data.by_namespace.get(id);
                 let share = self.data.share(id, limits.total);
                 match limits.quota {
-                    Some(quota) if quota <= share => (StorageScope::Quota(id.into()), bytes, quota),
-                    _ => (StorageScope::Share(id.into()), bytes, share),
+                    Some(quota) if quota <= share => (StorageScope::Quota(id.into()), quota),
+                    _ => (StorageScope::Share(id.into()), share),
                 }
             }
-            Account::Cluster => (StorageScope::Cluster, self.data.total, limits.total),
-            Account::Drains(id) => (
-                StorageScope::Drains(id.into()),
-                self.drains.by_namespace.get(id),
-                self.drains.share(id, limits.drain_reserve()),
+            Account::Cluster => (StorageScope::Cluster, limits.total),
+            Account::Repairs(id) => (
+                StorageScope::Repairs(id.into()),
+                self.repairs.share(id, limits.repair_reserve()),
             ),
-            Account::Logouts => (StorageScope::Logouts, self.logouts, limits.logout_reserve()),
+            Account::Logouts => (StorageScope::Logouts, limits.logout_reserve()),
             Account::Administration | Account::History => return None,
         };
         Some(StorageLevel {
             scope,
-            bytes,
+            bytes: self.bytes(account),
             limit,
         })
     }
@@ -373,11 +380,11 @@ impl State {
         let cluster = [Account::Cluster, Account::Logouts]
             .into_iter()
             .filter_map(move |account| usage.level(account, limits));
-        let drains = usage.drains.by_namespace.namespaces();
-        let drains = drains.filter_map(move |id| usage.level(Account::Drains(id), limits));
+        let repairs = usage.repairs.by_namespace.namespaces();
+        let repairs = repairs.filter_map(move |id| usage.level(Account::Repairs(id), limits));
         let namespaces = usage.data.by_namespace.namespaces().filter_map(move |id| {
             usage.level(Account::Namespace(id), quotas.storage_limits(Some(id)))
         });
-        cluster.chain(drains).chain(namespaces)
+        cluster.chain(repairs).chain(namespaces)
     }
 }

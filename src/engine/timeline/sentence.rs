@@ -317,6 +317,7 @@ fn describe_close(language: Language, reason: CloseReason) -> String {
         CloseReason::PermissionsChanged | CloseReason::Reauthorization => {
             phrase!(language, "connection-access-revoked")
         }
+        CloseReason::MemoryLimit => phrase!(language, "connection-memory-limit"),
         CloseReason::ProxyOutage => phrase!(language, "connection-proxy-failed"),
         CloseReason::Moved => {
             phrase!(language, "connection-moved")

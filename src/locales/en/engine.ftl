@@ -119,6 +119,7 @@ connection-broken = The connection of its client broke: the process was killed o
 connection-closed-by-client = Its client closed its connection.
 connection-probe-timed-out = Its client did not respond to a probe, so its connection was closed.
 connection-slow-consumer = Its client was too slow to read its pushes, so its connection was closed.
+connection-memory-limit = Its user exceeded its share of max_inflight_bytes, so its connection was closed.
 connection-access-revoked = The password or the permissions of its user changed, so the connection of its client was closed.
 connection-proxy-failed = The connection of its client broke together with others behind the same proxy.
 connection-moved = Its client was asked to move to another node.

@@ -119,6 +119,7 @@ connection-broken = 它的客户端连接中断：进程被杀死或崩溃，或
 connection-closed-by-client = 它的客户端关闭了连接。
 connection-probe-timed-out = 它的客户端没有响应探测，因此连接被关闭。
 connection-slow-consumer = 它的客户端读取推送太慢，因此连接被关闭。
+connection-memory-limit = 其用户超出了 max_inflight_bytes 中的份额，因此连接被关闭。
 connection-access-revoked = 它的用户的密码或权限发生变化，因此客户端的连接被关闭。
 connection-proxy-failed = 它的客户端连接与同一代理后的其他连接同时中断。
 connection-moved = 它的客户端被要求迁移到另一个节点。

@@ -26,6 +26,7 @@ use roster_schema::{ClusterHealth, ClusterVerdict, FindingKind, HealthState, Nod
 
 use crate::{
     Ops, OpsError,
+    limit_usage::{Holder, Usage, ratio},
     origins::frozen_notice,
     recorder::FlappingInstance,
     search::{SearchIndex, SearchQuery},
@@ -35,7 +36,7 @@ use crate::{
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
 /// Older refusals and changes say little about today's clients.
 pub(super) const RECENT_MILLIS: Millis = 3_600_000;
-/// Persistent data is reported from this percentage of its limit on.
+/// A limit is reported from this percentage on.
 const NEARLY_FULL_PERCENT: u64 = 80;
 /// The most findings of one kind.
 const MAX_PER_KIND: usize = 20;
@@ -760,8 +761,8 @@ fn check_storage_level(language: Language, level: &StorageLevel) -> Option<Findi
         StorageScope::Share(namespace) | StorageScope::Quota(namespace) => {
             phrase!(language, "storage-low-namespace", namespace, percent, limit)
         }
-        StorageScope::Drains(namespace) => {
-            phrase!(language, "storage-low-drains", namespace, percent, limit)
+        StorageScope::Repairs(namespace) => {
+            phrase!(language, "storage-low-repairs", namespace, percent, limit)
         }
         StorageScope::Logouts => phrase!(language, "storage-low-logouts", percent, limit),
     };
@@ -770,6 +771,37 @@ fn check_storage_level(language: Language, level: &StorageLevel) -> Option<Findi
         _ => phrase!(language, "raise-storage-bytes"),
     };
     Some(Finding::warning(FindingKind::StorageLow, problem, advice))
+}
+
+/// Reports any other limit that is nearly reached, with its largest holder.
+fn check_limit(language: Language, (kind, level): &Usage) -> Option<Finding> {
+    let percent = (100.0 * ratio(level)) as u64;
+    if percent < NEARLY_FULL_PERCENT {
+        return None;
+    }
+
+    let (name, used, limit) = (<&str>::from(kind), level.used, level.limit);
+    let holder = level.holder.describe(language);
+    let problem = phrase!(
+        language,
+        "limit-near-with-holder",
+        name,
+        percent,
+        used,
+        limit,
+        holder
+    );
+    let advice = match kind.setting() {
+        Some(setting) => phrase!(language, "raise-limit", setting),
+        None => phrase!(language, "stay-below-limit"),
+    };
+    let finding = Finding::warning(FindingKind::LimitNear, problem, advice);
+    Some(match level.holder {
+        Holder::Caller(QuotaKey::User(_)) => {
+            finding.redacted_to(phrase!(language, "limit-near", name, percent, used, limit))
+        }
+        _ => finding,
+    })
 }
 
 impl Ops {
@@ -787,6 +819,13 @@ impl Ops {
         findings.extend(self.check_raft(language, &health));
         findings.extend(self.check_memory(language));
         findings.extend(self.check_storage(language));
+        let limits = self.limit_usage();
+        findings.extend(
+            limits
+                .iter()
+                .filter_map(|usage| check_limit(language, usage))
+                .take(SOUGHT_PER_KIND),
+        );
         findings.extend(self.check_removed_configs(language));
         findings.extend(self.check_origins(language));
         findings.extend(self.check_clients(language));

@@ -19,8 +19,8 @@ use roster_engine::{
     node::{DryRun, Write},
 };
 use roster_model::{
-    Address, CommittedKey, Config, ConfigKey, ConfigOperation, Fingerprint, Precondition, Proposal,
-    ServiceKey,
+    Address, Command, CommittedKey, Config, ConfigKey, ConfigOperation, Fingerprint, Precondition,
+    Proposal, ServiceKey,
 };
 use roster_schema::{
     ChangeAuthor, ConfigVersion, ErrorResponse, MergeOutcome, PlanAction, PlanStep, PlannedChange,
@@ -55,6 +55,8 @@ pub struct Change {
     pub ephemeral: Option<Write>,
     /// Whether the values come from elsewhere, so that the sender may not know what they replace.
     pub is_copy: bool,
+    /// Whether they come from a backup. See [`Command::is_restore`].
+    pub is_restore: bool,
     /// The configs that an import leaves out, because they exist.
     pub skipped: Vec<Config>,
     /// The files of an import that are no configs.
@@ -174,7 +176,11 @@ impl Planner {
                 subjects.first(),
                 Some(Subject::Stored(_, (ValueKind::Instance, _)))
             );
-            self.record(&mut step, subjects, |run| match run.propose(proposal) {
+            let command = Command {
+                is_restore: change.is_restore,
+                ..proposal.into()
+            };
+            self.record(&mut step, subjects, |run| match run.propose(command) {
                 Ok(false) if is_instance => Some(NO_INSTANCES.to_owned()),
                 Ok(_) => None,
                 Err(refusal) => Some(refusal.to_string()),

@@ -1,16 +1,12 @@
-//! Limits the memory for requests and responses, per connection and for all connections together.
+//! Reserves memory for long requests and responses, per connection and for all connections together.
 //!
 //! A request reserves its memory as its bytes arrive, reserves more before it is parsed or
 //! unpacked, and releases all when it is answered. A response releases its memory when the
-//! transport has taken all of it. Short messages reserve nothing, unless many on one connection are
-//! unfinished.
+//! transport has taken all of it. Short messages are only counted, by `account.rs`.
 
 use std::{
     pin::Pin,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
+    sync::Arc,
     task::{Context, Poll, ready},
 };
 
@@ -22,16 +18,16 @@ use hyper::{
 use parking_lot::Mutex;
 use roster_model::limits;
 use thiserror::Error;
+use tokio::sync::Notify;
 
-use crate::{Quota, QuotaKey, Share, connection::Connection, metrics::names};
+use super::{
+    Connection, MemoryAccount,
+    ledger::{Ledger, MemoryClass, Usage},
+};
+use crate::{QuotaKey, metrics::names};
 
 /// Messages up to this length reserve nothing.
 const SHORT_MESSAGE_BYTES: usize = 16 * 1024;
-/// So many messages and streams of a connection may be unfinished without a reservation.
-const MAX_UNFINISHED: usize = 16;
-/// All callers without a login together get this fraction of the limit of the node, in addition to
-/// it.
-const ANONYMOUS_FRACTION: usize = 16;
 /// A response is given to the transport in pieces of this size, and releases its memory after the
 /// last one.
 const PIECE_BYTES: usize = 64 * 1024;
@@ -47,10 +43,10 @@ pub enum BudgetError {
     Connection(usize),
     /// The caller has its whole share of the limit of the node.
     #[error(
-        "this caller has used up its share of the node's {0} bytes for requests and responses in \
-         progress; try again later"
+        "this caller has used up its share of the node's {0} bytes for {1}; try again later, or \
+         ask an admin to raise `max_inflight_bytes`"
     )]
-    Node(usize),
+    Node(usize, MemoryClass),
     /// The node is saturated, and the connection sends more than its share.
     #[error(
         "the node is overloaded, and this connection sends more requests than its share; try \
@@ -66,7 +62,7 @@ impl BudgetError {
     /// The HTTP status of the refusal.
     pub fn status(self) -> StatusCode {
         match self {
-            Self::Connection(_) | Self::Node(_) | Self::Backlog => StatusCode::SERVICE_UNAVAILABLE,
+            Self::Connection(_) | Self::Node(..) | Self::Backlog => StatusCode::SERVICE_UNAVAILABLE,
             Self::Request(_) => StatusCode::PAYLOAD_TOO_LARGE,
         }
     }
@@ -76,9 +72,62 @@ impl BudgetError {
 #[derive(Debug)]
 pub(super) struct Budget {
     connection_limit: usize,
-    node_limit: usize,
-    trusted: Arc<Quota>,
-    anonymous: Arc<Quota>,
+    /// Locked after the state of an account.
+    pub(super) ledger: Mutex<Ledger>,
+    /// Notified when a caller is at a limit.
+    pub(super) shortage: Notify,
+}
+
+impl Budget {
+    /// Creates the budget from the limits in bytes for each `connection` and for the whole `node`.
+    pub(super) fn new(connection: usize, node: usize) -> Arc<Self> {
+        Arc::new(Self {
+            connection_limit: connection,
+            ledger: Mutex::new(Ledger::new(node)),
+            shortage: Notify::new(),
+        })
+    }
+
+    /// Fails unless `caller` has room for `bytes` more of a class. Reserves nothing.
+    pub(super) fn check(
+        &self,
+        caller: &QuotaKey,
+        class: MemoryClass,
+        bytes: usize,
+    ) -> Result<(), BudgetError> {
+        let ledger = self.ledger.lock();
+        let (held, limit) = ledger.level(caller, class);
+        if held + bytes > limit {
+            return Err(self.reject(&ledger, class));
+        }
+        Ok(())
+    }
+
+    pub(super) fn reject(&self, ledger: &Ledger, class: MemoryClass) -> BudgetError {
+        ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => "node").increment(1);
+        self.shortage.notify_one();
+        BudgetError::Node(ledger.capacity, class)
+    }
+}
+
+/// What a reservation is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// A message that the node receives or sends.
+    Transfer,
+    /// What a request has become. Shedding leaves it alone, because it may be half done.
+    Work,
+    /// The names and buffers of a long poll or a stream.
+    Stream,
+}
+
+impl Purpose {
+    fn class(self) -> MemoryClass {
+        match self {
+            Self::Transfer | Self::Work => MemoryClass::Requests,
+            Self::Stream => MemoryClass::Streams,
+        }
+    }
 }
 
 /// The reserved memory of one message. Dropping it releases the memory.
@@ -87,98 +136,51 @@ pub struct Reservation(Option<ReservedBytes>);
 
 #[derive(Debug)]
 struct ReservedBytes {
-    share: Share,
-    /// The maximum size of `share`, in bytes.
-    share_limit: usize,
-    /// The bytes of all messages of the connection, and those of this one.
-    connection: Arc<AtomicUsize>,
-    bytes: usize,
+    account: Arc<MemoryAccount>,
+    caller: QuotaKey,
+    purpose: Purpose,
+    /// The bytes that count against the limit of the connection, and against the caller's share.
+    for_connection: usize,
+    for_caller: usize,
+}
+
+impl ReservedBytes {
+    /// Sets the size. Fails, and changes nothing, if growing would exceed a limit.
+    fn resize(&mut self, bytes: usize) -> Result<(), BudgetError> {
+        let (budget, class) = (&self.account.budget, self.purpose.class());
+        let mut state = self.account.state.lock();
+        let for_connection = bytes.min(budget.connection_limit);
+        let reserved = state.reserved - self.for_connection + for_connection;
+        if reserved > budget.connection_limit {
+            ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => "connection").increment(1);
+            return Err(BudgetError::Connection(budget.connection_limit));
+        }
+
+        let mut ledger = budget.ledger.lock();
+        let for_caller = bytes.min(ledger.largest_message(&self.caller, class));
+        let held = ledger.held(&self.caller)[class] - self.for_caller + for_caller;
+        if for_caller > self.for_caller && held > ledger.limit(&self.caller, class) {
+            return Err(budget.reject(&ledger, class));
+        }
+        let before = Usage::of(class, self.for_caller);
+        ledger.replace(&self.caller, before, Usage::of(class, for_caller));
+
+        state.reserved = reserved;
+        if self.purpose != Purpose::Work {
+            state.sheddable[class] = state.sheddable[class] - self.for_caller + for_caller;
+        }
+        (self.for_connection, self.for_caller) = (for_connection, for_caller);
+        Ok(())
+    }
 }
 
 impl Drop for ReservedBytes {
     fn drop(&mut self) {
-        self.connection.fetch_sub(self.bytes, Relaxed);
+        self.resize(0).expect("shrinking needs no room");
     }
 }
 
-impl Budget {
-    /// Creates the budget from the limits in bytes for each `connection` and for the whole `node`.
-    /// Callers that have not logged in share a small separate quota, so they cannot use up the
-    /// memory of the others.
-    pub(super) fn new(connection: usize, node: usize) -> Self {
-        Self {
-            connection_limit: connection,
-            node_limit: node,
-            trusted: Quota::new(node),
-            anonymous: Quota::new(node / ANONYMOUS_FRACTION),
-        }
-    }
-
-    /// Grows a reservation to a total of `bytes`, within the limits of the connection and of the
-    /// quota key. `connection` counts the reserved bytes of the connection. Messages up to
-    /// [`SHORT_MESSAGE_BYTES`] reserve nothing and always pass. After an error the reservation is
-    /// empty.
-    ///
-    /// A message that is larger than a limit reserves the whole limit, so it passes only while no
-    /// other message is in progress.
-    pub(super) fn grow(
-        &self,
-        reservation: &mut Reservation,
-        connection: &Arc<AtomicUsize>,
-        quota_key: impl FnOnce() -> QuotaKey,
-        bytes: usize,
-    ) -> Result<(), BudgetError> {
-        if bytes <= SHORT_MESSAGE_BYTES {
-            return Ok(());
-        }
-
-        // After an error `reserved` is dropped, which gives all its bytes back.
-        let mut reserved = match reservation.0.take() {
-            Some(reserved) => reserved,
-            None => self.begin(connection, quota_key()),
-        };
-
-        // Charge the connection for the growth. One message counts as at most the whole limit.
-        let connection_limit = self.connection_limit;
-        let added = bytes.min(connection_limit).saturating_sub(reserved.bytes);
-        reserved.bytes += added;
-        let connection_total = connection.fetch_add(added, Relaxed) + added;
-        if connection_total > connection_limit {
-            Self::count_refusal("connection");
-            return Err(BudgetError::Connection(connection_limit));
-        }
-
-        // Then charge the quota key's share of the node's memory, capped in the same way.
-        if !reserved.share.resize(bytes.min(reserved.share_limit)) {
-            Self::count_refusal("node");
-            return Err(BudgetError::Node(self.node_limit));
-        }
-
-        reservation.0 = Some(reserved);
-        Ok(())
-    }
-
-    /// Begins a reservation of zero bytes, in the quota that applies to `quota_key`.
-    fn begin(&self, connection: &Arc<AtomicUsize>, quota_key: QuotaKey) -> ReservedBytes {
-        let quota = match quota_key {
-            QuotaKey::Anonymous(_) => &self.anonymous,
-            _ => &self.trusted,
-        };
-        ReservedBytes {
-            share: quota.take(quota_key, 0).expect("zero bytes always fit"),
-            share_limit: quota.limit(0),
-            connection: connection.clone(),
-            bytes: 0,
-        }
-    }
-
-    /// Counts a message for which this budget had no room.
-    fn count_refusal(budget: &'static str) {
-        ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => budget).increment(1);
-    }
-}
-
-/// The memory of all that an HTTP request becomes: its parsed body, and what its handler unpacks or
+/// The memory of all that a request becomes: its parsed body, and what its handler unpacks or
 /// copies. Clones share it, and the last one releases it.
 ///
 /// The default counts nothing. It is for work that no client has asked for over a connection.
@@ -187,10 +189,9 @@ pub struct RequestMemory(Option<Arc<RequestAccount>>);
 
 #[derive(Debug)]
 struct RequestAccount {
-    budget: Arc<Budget>,
-    /// The bytes of all messages of the connection.
-    connection: Arc<AtomicUsize>,
+    connection: Arc<MemoryAccount>,
     quota_key: QuotaKey,
+    purpose: Purpose,
     /// The bytes that were added so far, and their reservation.
     total: Mutex<(usize, Reservation)>,
 }
@@ -198,18 +199,19 @@ struct RequestAccount {
 impl RequestMemory {
     /// Begins to count a request on `connection` against `quota_key`.
     pub fn new(connection: &Connection, quota_key: QuotaKey) -> Self {
-        Self::within(
-            connection.budget.clone(),
-            connection.reserved.clone(),
-            quota_key,
-        )
+        Self::within(&connection.memory, quota_key, Purpose::Work)
     }
 
-    fn within(budget: Arc<Budget>, connection: Arc<AtomicUsize>, quota_key: QuotaKey) -> Self {
+    /// The same for a long poll or a stream.
+    pub fn of_stream(connection: &Connection, quota_key: QuotaKey) -> Self {
+        Self::within(&connection.memory, quota_key, Purpose::Stream)
+    }
+
+    fn within(connection: &Arc<MemoryAccount>, quota_key: QuotaKey, purpose: Purpose) -> Self {
         Self(Some(Arc::new(RequestAccount {
-            budget,
-            connection,
+            connection: connection.clone(),
             quota_key,
+            purpose,
             total: Mutex::default(),
         })))
     }
@@ -228,36 +230,44 @@ impl RequestMemory {
             return Err(BudgetError::Request(limits::REQUEST_MEMORY_BYTES));
         }
         let quota_key = || account.quota_key.clone();
-        account
-            .budget
-            .grow(reservation, &account.connection, quota_key, *total)
-    }
-}
-
-/// Counts the messages and streams that are being read from a connection. Each has a clone.
-#[derive(Clone, Debug, Default)]
-pub struct ReadGuard(Arc<()>);
-
-impl ReadGuard {
-    /// Whether the connection has more unfinished messages and streams than a well-behaved client
-    /// needs.
-    pub fn is_excessive(&self) -> bool {
-        Arc::strong_count(&self.0) > MAX_UNFINISHED
-    }
-
-    /// The bytes to reserve for a message before any of it has arrived. That is 0 unless the
-    /// connection has too many unfinished messages, which would otherwise take memory outside of
-    /// any budget.
-    pub fn deposit(&self) -> usize {
-        if self.is_excessive() {
-            SHORT_MESSAGE_BYTES + 1
-        } else {
-            0
-        }
+        reservation.grow(&account.connection, quota_key, account.purpose, *total)
     }
 }
 
 impl Reservation {
+    /// Grows to a total of `bytes`, within the limits of the connection and of the caller. A short
+    /// message reserves nothing and always passes. After an error the reservation is empty.
+    ///
+    /// A message that is larger than the limit of a connection reserves all of it, so it passes
+    /// only while no other long message is in progress.
+    pub(super) fn grow(
+        &mut self,
+        account: &Arc<MemoryAccount>,
+        caller: impl FnOnce() -> QuotaKey,
+        purpose: Purpose,
+        bytes: usize,
+    ) -> Result<(), BudgetError> {
+        if bytes <= SHORT_MESSAGE_BYTES && purpose != Purpose::Stream {
+            return Ok(());
+        }
+
+        let mut reserved = self.0.take().unwrap_or_else(|| {
+            // The first request of a connection may be a long one.
+            let caller = caller();
+            account.charge_to(&caller);
+            ReservedBytes {
+                account: account.clone(),
+                caller,
+                purpose,
+                for_connection: 0,
+                for_caller: 0,
+            }
+        });
+        reserved.resize(bytes.max(reserved.for_connection))?;
+        self.0 = Some(reserved);
+        Ok(())
+    }
+
     /// Whether the message is so short that nothing was reserved.
     pub fn is_empty(&self) -> bool {
         self.0.is_none()
@@ -265,7 +275,9 @@ impl Reservation {
 
     /// The bytes for which the connection is charged.
     pub fn bytes(&self) -> usize {
-        self.0.as_ref().map_or(0, |reserved| reserved.bytes)
+        self.0
+            .as_ref()
+            .map_or(0, |reserved| reserved.for_connection)
     }
 
     /// Moves the reservation into the body of `response`, so that its memory counts against the
@@ -341,85 +353,75 @@ mod tests {
 
     const MIB: usize = 1024 * 1024;
 
-    fn reserve(
-        budget: &Budget,
-        connection: &Arc<AtomicUsize>,
-        bytes: usize,
-    ) -> Result<Reservation, BudgetError> {
+    fn connect(budget: &Arc<Budget>) -> Arc<MemoryAccount> {
+        MemoryAccount::new(budget.clone(), QuotaKey::Anonymous(Default::default()))
+    }
+
+    fn reserve(connection: &Arc<MemoryAccount>, bytes: usize) -> Result<Reservation, BudgetError> {
         let mut reservation = Reservation::default();
-        budget
-            .grow(
-                &mut reservation,
-                connection,
-                || QuotaKey::User("ann".into()),
-                bytes,
-            )
-            .map(|()| reservation)
+        let ann = || QuotaKey::User("ann".into());
+        reservation.grow(connection, ann, Purpose::Transfer, bytes)?;
+        Ok(reservation)
+    }
+
+    fn reserved(connection: &MemoryAccount) -> usize {
+        connection.state.lock().reserved
     }
 
     #[test]
     fn a_reservation_is_released_and_a_refused_message_reserves_nothing() {
-        let (one, other, budget) = (
-            Arc::default(),
-            Arc::default(),
-            Budget::new(2 * MIB, 4 * MIB),
-        );
-        let first = reserve(&budget, &one, 2 * MIB).expect("free");
+        let budget = Budget::new(2 * MIB, 4 * MIB);
+        let (one, other) = (connect(&budget), connect(&budget));
+        let first = reserve(&one, 2 * MIB).expect("free");
         assert_eq!(
-            reserve(&budget, &one, MIB).map(drop),
+            reserve(&one, MIB).map(drop),
             Err(BudgetError::Connection(2 * MIB))
         );
         assert_eq!(
-            reserve(&budget, &other, 2 * MIB).map(drop),
-            Err(BudgetError::Node(4 * MIB))
+            reserve(&other, 2 * MIB).map(drop),
+            Err(BudgetError::Node(4 * MIB, MemoryClass::Requests))
         );
-        reserve(&budget, &other, MIB).expect("a refused message reserves nothing");
+        reserve(&other, MIB).expect("a refused message reserves nothing");
         assert!(
-            reserve(&budget, &one, SHORT_MESSAGE_BYTES).is_ok(),
+            reserve(&one, SHORT_MESSAGE_BYTES).is_ok(),
             "short messages reserve nothing"
         );
         drop(first);
-        reserve(&budget, &one, 9 * MIB).expect("a message larger than the budget passes alone");
-        assert_eq!((one.load(Relaxed), other.load(Relaxed)), (0, 0));
+        reserve(&one, 9 * MIB).expect("a message larger than the budget passes alone");
+        assert_eq!((reserved(&one), reserved(&other)), (0, 0));
     }
 
     #[test]
     fn what_a_request_becomes_adds_up_and_is_limited_even_if_it_is_alone() {
-        let budget = Arc::new(Budget::new(4 * MIB, 4 * MIB));
-        let connection = Arc::<AtomicUsize>::default();
-        let begin = || {
-            RequestMemory::within(
-                budget.clone(),
-                connection.clone(),
-                QuotaKey::User("ann".into()),
-            )
-        };
+        let connection = connect(&Budget::new(4 * MIB, 4 * MIB));
+        let begin =
+            || RequestMemory::within(&connection, QuotaKey::User("ann".into()), Purpose::Work);
 
         let request = begin();
         let job = request.clone();
         assert_eq!((request.add(MIB), job.add(MIB)), (Ok(()), Ok(())));
         drop(request);
-        assert_eq!(connection.load(Relaxed), 2 * MIB, "its job goes on");
-        assert_eq!(begin().add(2 * MIB), Err(BudgetError::Node(4 * MIB)));
+        assert_eq!(reserved(&connection), 2 * MIB, "its job goes on");
+        assert!(matches!(begin().add(2 * MIB), Err(BudgetError::Node(..))));
 
         let limit = limits::REQUEST_MEMORY_BYTES;
         assert_eq!(job.add(limit - 2 * MIB), Ok(()));
         assert_eq!(job.add(1), Err(BudgetError::Request(limit)));
         drop(job);
-        assert_eq!(connection.load(Relaxed), 0);
+        assert_eq!(reserved(&connection), 0);
     }
 
     #[tokio::test]
     async fn a_response_keeps_its_reservation_until_it_is_sent() {
-        let connection = Arc::default();
-        let reserved = reserve(&Budget::new(MIB, MIB), &connection, MIB).expect("free");
-        let mut body = reserved
+        let connection = connect(&Budget::new(MIB, MIB));
+        let mut body = reserve(&connection, MIB)
+            .expect("free")
             .hold(Response::new(Body::from(vec![7; MIB])))
             .into_body();
         assert_eq!(body.size_hint().exact(), Some(MIB as u64));
         let mut taken = 0;
         while taken < MIB {
-            assert_eq!(connection.load(Relaxed), MIB, "after {taken} bytes");
+            assert_eq!(reserved(&connection), MIB, "after {taken} bytes");
             taken += body
                 .frame()
                 .await
@@ -431,6 +433,6 @@ mod tests {
         }
         assert!(body.is_end_stream());
         drop(body);
-        assert_eq!(connection.load(Relaxed), 0);
+        assert_eq!(reserved(&connection), 0);
     }
 }

@@ -3,15 +3,17 @@
 //!
 //! - When a connection ends, the node is told exactly once, and the transport is closed. The SDKs
 //!   for Go and Python would not notice otherwise.
-//! - Memory is bounded: for pushes that wait for a slow client, and for requests and responses in
-//!   progress. A client that stays too slow is disconnected.
+//! - Memory is bounded: for pushes that wait for a slow client, and for all that a client keeps
+//!   open. A client that stays too slow is disconnected.
 //! - Nothing here waits for a client.
 
+mod account;
 mod acks;
 mod activity;
 mod budget;
 mod idle_ejector;
 mod idle_queue;
+mod ledger;
 mod listen;
 mod load;
 mod login;
@@ -19,6 +21,7 @@ mod outbound;
 mod push_log;
 mod request_id;
 mod route;
+mod shedding;
 mod table;
 mod unserved;
 mod watches;
@@ -28,17 +31,19 @@ use std::{
     net::SocketAddr,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
+pub use account::{MemoryAccount, OpenGuard};
 use activity::ClientActivity;
-use budget::Budget;
-pub use budget::{BudgetError, ReadGuard, RequestMemory, Reservation};
+use budget::Purpose;
+pub use budget::{BudgetError, RequestMemory, Reservation};
 use compact_str::CompactString;
 use hyper::http::uri::Authority;
 pub use idle_ejector::Liveness;
+pub use ledger::MemoryClass;
 pub use listen::listen;
 pub use load::ConnectionLoad;
 pub use login::ConnectionLogin;
@@ -96,11 +101,7 @@ pub struct Connection {
     changed: Notify,
     login: Mutex<ConnectionLogin>,
     load: Mutex<ConnectionLoad>,
-    /// The limits for requests and responses in progress, which all connections share.
-    budget: Arc<Budget>,
-    /// Bytes of requests and responses in progress.
-    reserved: Arc<AtomicUsize>,
-    reading: ReadGuard,
+    memory: Arc<MemoryAccount>,
 }
 
 #[derive(Debug)]
@@ -289,11 +290,14 @@ impl Connection {
         }
     }
 
-    /// Counts a message or a stream as unfinished, until the returned guard is dropped. The guard
-    /// tells whether the connection has too many unfinished ones, which would take memory outside
-    /// of any budget.
-    pub fn begin_reading(&self) -> ReadGuard {
-        self.reading.clone()
+    /// The account of all that the connection keeps open.
+    pub fn memory(&self) -> &Arc<MemoryAccount> {
+        &self.memory
+    }
+
+    /// Whether the client has opened a stream for pushes.
+    pub fn has_opened_stream(&self) -> bool {
+        self.stream_seen.load(Ordering::Relaxed)
     }
 
     /// Grows the memory reservation of a request or a response to a total of `bytes`. Fails, and
@@ -305,8 +309,7 @@ impl Connection {
         quota_key: impl FnOnce() -> QuotaKey,
         bytes: usize,
     ) -> Result<(), BudgetError> {
-        self.budget
-            .grow(reservation, &self.reserved, quota_key, bytes)
+        reservation.grow(&self.memory, quota_key, Purpose::Transfer, bytes)
     }
 
     /// Locks the record of this connection's CPU time and backlog, which admission control uses.
@@ -338,7 +341,7 @@ impl Connection {
         }
 
         let is_young = now.since(self.accepted) < timeout.as_millis() as u64;
-        let expects_set_up = is_young || self.stream_seen.load(Ordering::Relaxed);
+        let expects_set_up = is_young || self.has_opened_stream();
         if !expects_set_up {
             return false;
         }

@@ -1,7 +1,7 @@
 //! The table of connections, with all operations that open, use or close a connection.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     hash::{BuildHasher as _, RandomState},
     net::{IpAddr, SocketAddr},
     sync::{
@@ -14,24 +14,27 @@ use std::{
 use parking_lot::{Mutex, RwLock};
 use roster_engine::{
     acl::Session,
-    health::{IdleScan, OverdueProvider, SuspicionAction, SuspicionDetector},
+    health::{IdleScan, OverdueProvider, SuspicionAction, SuspicionDetector, Tenant},
     node::{Input, NodeError, Reply},
     push::Push,
     registry::ListenerTable,
     serving::Clients,
 };
-use roster_model::{ClientId, CloseReason, ConfigKey, Millis, MoveMethod, ServiceKey, Tick};
+use roster_model::{
+    Attributes, ClientId, CloseReason, ConfigKey, Millis, MoveMethod, ServiceKey, Tick, limits,
+};
 use roster_wire as wire;
 use thiserror::Error;
 use tokio::sync::Notify;
 use tonic::Status;
 
 use crate::{
-    Quoted, Runtime,
+    Level, Quota, QuotaKey, Quoted, Runtime, Share,
     connection::{
         Connection, ConnectionLoad, ConnectionPhase, DiscoveryReaders, FIRST_ACK_MILLIS,
-        KeyWatches, Liveness, Outbound, RESET_MILLIS, SWITCH_MILLIS, UnservedClient,
+        KeyWatches, Liveness, MemoryClass, Outbound, RESET_MILLIS, SWITCH_MILLIS, UnservedClient,
         UnservedClients, UnservedFeature,
+        account::{AccountPhase, MemoryAccount},
         acks::AckQueue,
         activity::ClientActivity,
         budget::Budget,
@@ -82,8 +85,10 @@ pub struct ConnectionSettings {
     pub push_budget: usize,
     /// Bytes of requests and responses that may be in progress on one connection.
     pub connection_budget: usize,
-    /// Bytes of requests and responses that may be in progress on all connections.
+    /// Bytes of all that clients keep open.
     pub node_budget: usize,
+    /// File descriptors for the connections of clients.
+    pub sockets: usize,
     /// Limit for the metadata of one instance, in bytes (keys and values).
     pub metadata: usize,
 }
@@ -116,8 +121,12 @@ pub struct Connections {
     accepted: AtomicU32,
     /// The request id of the last detection request of all clients, and when it was sent.
     detection_of_all: Mutex<Option<(u64, Tick)>>,
-    /// Budget for requests and responses in progress on all connections.
-    budget: Arc<Budget>,
+    /// All open connections, whether they are set up or not.
+    transports: Mutex<HashMap<ClientId, Arc<Connection>>>,
+    /// The file descriptors, which the addresses of clients share.
+    sockets: Arc<Quota>,
+    watch_slots: Arc<Quota>,
+    pub(super) budget: Arc<Budget>,
     config_watches: Arc<KeyWatches<ConfigKey>>,
     service_watches: Arc<KeyWatches<Arc<ServiceKey>>>,
     discovery_readers: Arc<DiscoveryReaders>,
@@ -137,10 +146,15 @@ struct ConnectionTable {
 pub struct TransportGuard {
     connections: Arc<Connections>,
     connection: Arc<Connection>,
+    _socket: Share,
 }
 
 impl Drop for TransportGuard {
     fn drop(&mut self) {
+        let transports = &self.connections.transports;
+        transports.lock().remove(&self.connection.id);
+        self.connection.memory.enter(AccountPhase::Closed);
+
         // The reader of its stream notices the end of a connection that is set up, and knows why it
         // ended.
         if !self.connection.is_registered() {
@@ -158,16 +172,13 @@ impl TransportGuard {
 }
 
 impl Connections {
-    /// Creates an empty table of connections. The caller must also run `detect` and `pass_acks`.
+    /// Creates an empty table of connections. The caller must also run `detect`, `pass_acks` and
+    /// `shed_load`.
     pub fn new(
         runtime: Arc<Runtime>,
         metrics: Arc<Metrics>,
         settings: ConnectionSettings,
     ) -> Arc<Self> {
-        let budget = Arc::new(Budget::new(
-            settings.connection_budget,
-            settings.node_budget,
-        ));
         Arc::new(Self {
             acks: AckQueue::new(runtime.clone(), metrics),
             runtime,
@@ -180,7 +191,10 @@ impl Connections {
             numbered: AtomicU64::new(0),
             accepted: AtomicU32::new(0),
             detection_of_all: Mutex::default(),
-            budget,
+            transports: Mutex::default(),
+            sockets: Quota::new(settings.sockets),
+            watch_slots: Quota::new(limits::WATCHES),
+            budget: Budget::new(settings.connection_budget, settings.node_budget),
             config_watches: Arc::default(),
             service_watches: Arc::default(),
             discovery_readers: Arc::default(),
@@ -207,6 +221,11 @@ impl Connections {
     /// [`Reader::watch_services`](roster_engine::node::Reader) is used.
     pub fn service_watches(&self) -> &Arc<KeyWatches<Arc<ServiceKey>>> {
         &self.service_watches
+    }
+
+    /// The quota of open watches.
+    pub fn watch_slots(&self) -> &Arc<Quota> {
+        &self.watch_slots
     }
 
     /// What the clients of xDS streams have acknowledged.
@@ -245,6 +264,53 @@ impl Connections {
         self.table.read().connections.contains_key(id)
     }
 
+    /// The level of the authenticated caller that holds the most memory of a class, in bytes.
+    pub fn memory_level(&self, class: MemoryClass) -> Option<Level> {
+        let ledger = self.budget.ledger.lock();
+        let holder = ledger.largest(class)?.clone();
+        let (used, limit) = ledger.level(&holder, class);
+        Some(Level {
+            holder,
+            used,
+            limit,
+        })
+    }
+
+    /// The memory of all unauthenticated callers in bytes, with the address that holds the most.
+    pub fn unauthenticated_level(&self) -> Option<Level> {
+        let ledger = self.budget.ledger.lock();
+        let holder = ledger.largest_unauthenticated()?.clone();
+        let (used, limit) = ledger.unauthenticated_level();
+        Some(Level {
+            holder,
+            used,
+            limit,
+        })
+    }
+
+    /// The level of the address with the most open sockets.
+    pub fn socket_level(&self) -> Option<Level> {
+        self.sockets.fullest()
+    }
+
+    /// The levels of `max_connections` and of `max_connections_per_ip`, if they are set. Both name
+    /// the address with the most connections.
+    pub fn connection_levels(&self) -> [Option<Level>; 2] {
+        let table = self.table.read();
+        let Some((&address, &most)) = table.per_ip.iter().max_by_key(|(_, count)| **count) else {
+            return [None, None];
+        };
+        let Limits { total, per_ip } = table.limits;
+        [(table.connections.len(), total), (most, per_ip)].map(|(used, limit)| {
+            let holder = QuotaKey::Address(address.into());
+            Some(Level {
+                holder,
+                used,
+                limit: limit?,
+            })
+        })
+    }
+
     /// The number of connections that are set up.
     pub fn len(&self) -> usize {
         self.table.read().connections.len()
@@ -256,11 +322,13 @@ impl Connections {
     }
 
     /// Creates the state for a newly accepted TCP connection, with a new client id. It enters the
-    /// table, and counts against the limits, only with [`Self::register`].
-    pub fn accept(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> TransportGuard {
+    /// table, and counts against the limits, only with [`Self::register`]. `None` if its
+    /// address has used up its share of the file descriptors.
+    pub fn accept(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> Option<TransportGuard> {
+        let socket = self.sockets.take(QuotaKey::Address(peer.ip().into()), 1)?;
         let now = self.runtime.clock().now();
         let serial = self.accepted.fetch_add(1, Ordering::Relaxed);
-        let connection = Connection {
+        let connection = Arc::new(Connection {
             id: ClientId::connection(self.runtime.cluster().this.node, serial, now.wall, peer),
             peer,
             local,
@@ -277,16 +345,22 @@ impl Connections {
             changed: Notify::new(),
             login: Mutex::default(),
             load: Mutex::new(ConnectionLoad::new(now.tick)),
-            budget: self.budget.clone(),
-            reserved: Arc::default(),
-            reading: Default::default(),
-        };
+            memory: MemoryAccount::new(self.budget.clone(), QuotaKey::Anonymous(peer.ip().into())),
+        });
 
         tracing::debug!(connection = %connection.id, %local, "connection opened");
-        TransportGuard {
+        let id = connection.id.clone();
+        self.transports.lock().insert(id, connection.clone());
+        Some(TransportGuard {
             connections: self.clone(),
-            connection: Arc::new(connection),
-        }
+            connection,
+            _socket: socket,
+        })
+    }
+
+    /// All open connections, whether they are set up or not.
+    pub(super) fn transports(&self) -> Vec<Arc<Connection>> {
+        self.transports.lock().values().cloned().collect()
     }
 
     /// Handles a client's set-up: adds the connection to the table, tells the engine, and sends
@@ -394,6 +468,9 @@ impl Connections {
             std::mem::replace(&mut *phase, ConnectionPhase::Closed(reason))
         };
         tracing::debug!(connection = %connection.id, reason = reason.name(), "connection closed");
+        if reason == CloseReason::MemoryLimit {
+            connection.memory.enter(AccountPhase::Closed);
+        }
 
         // Plain HTTP connections are not counted. They are never set up, and simply end.
         let was_set_up = matches!(before, ConnectionPhase::Registered { .. });
@@ -761,34 +838,42 @@ impl Connections {
                 && connection.profile().answers_detection
                 && views.count_publications(&connection.id) > 0
             {
-                let host = connection.recipient().address;
-                let provider = OverdueProvider { host, last_message };
+                let provider = OverdueProvider {
+                    user: connection.memory.user(),
+                    host: connection.recipient().address,
+                    last_message,
+                };
                 scan.overdue.insert(connection.id.clone(), provider);
             }
         }
 
-        scan.is_one_process = !scan.overdue.is_empty() && self.may_be_one_process();
+        // A node that hears clients all the time needs no such exception.
+        if !scan.overdue.is_empty() && now.since(last_message) >= SuspicionDetector::SCAN_MILLIS {
+            scan.single_process_users = self.single_process_users();
+        }
         scan
     }
 
-    /// Whether all connections may belong to one process. A framework often has one for instances
-    /// and one for configs, which name the same SDK and host.
-    fn may_be_one_process(&self) -> bool {
+    /// The users whose connections may all belong to one process. A framework often has one for
+    /// instances and one for configs, which name the same SDK and host.
+    fn single_process_users(&self) -> BTreeSet<Tenant> {
         const MOST_CONNECTIONS: usize = 4;
-        if self.len() > MOST_CONNECTIONS {
-            return false;
-        }
 
-        let mut clients = self
-            .all()
-            .into_iter()
-            .filter_map(|connection| connection.attributes());
-        let Some(first) = clients.next() else {
-            return false;
-        };
-        clients.all(|other| {
-            !other.host.is_empty() && other.host == first.host && other.agent == first.agent
-        })
+        let mut by_user = HashMap::<Tenant, Vec<_>>::new();
+        for connection in self.all() {
+            let clients = by_user.entry(connection.memory.user()).or_default();
+            if clients.len() <= MOST_CONNECTIONS {
+                clients.extend(connection.attributes());
+            }
+        }
+        by_user.retain(|_, clients| {
+            let is_like_first = |other: &Attributes| {
+                !other.host.is_empty()
+                    && (&other.host, &other.agent) == (&clients[0].host, &clients[0].agent)
+            };
+            clients.len() <= MOST_CONNECTIONS && clients.iter().skip(1).all(is_like_first)
+        });
+        by_user.into_keys().collect()
     }
 
     /// Carries out a decision of the [`SuspicionDetector`], unless the connection has ended.

@@ -91,6 +91,12 @@ metrics! {
     pub(crate) LARGE_LISTS: Gauge "roster_large_lists" [];
     /// Requests and responses refused because of a memory limit or overload, by budget.
     pub REFUSED_MESSAGES: Counter "roster_refused_messages_total" ["budget"];
+    /// Connections that were closed, or lost their unfinished requests, because their caller held
+    /// more than its share of max_inflight_bytes.
+    pub SHED_CONNECTIONS: Counter "roster_shed_connections_total" [];
+    /// How much of a limit is in use, for the user, address or namespace that is closest to it. At
+    /// 1 it rejects new work.
+    pub LIMIT_USAGE: Gauge "roster_limit_usage_ratio" ["limit"];
     /// When a TLS certificate of this node expires, in seconds since 1970. The listener is that for
     /// `clients` or that for `nodes`.
     pub CERTIFICATE_EXPIRATION: Gauge "roster_certificate_expiration_timestamp_seconds"

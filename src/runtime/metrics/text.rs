@@ -23,6 +23,11 @@ impl GaugeText {
 
     /// Adds a series. The values of its labels may be any text.
     pub fn sample(&mut self, labels: &[(&str, &str)], value: usize) {
+        self.sample_ratio(labels, value as f64);
+    }
+
+    /// The same for a value with a fraction.
+    pub fn sample_ratio(&mut self, labels: &[(&str, &str)], value: f64) {
         let mut pairs = Vec::new();
         for (label, text) in labels {
             let escaped = text
@@ -31,7 +36,7 @@ impl GaugeText {
                 .replace('\n', r"\n");
             pairs.push(format!("{label}=\"{escaped}\""));
         }
-        self.page.sample(self.name, &pairs.join(","), value as f64);
+        self.page.sample(self.name, &pairs.join(","), value);
     }
 
     /// The gauge in the text format of Prometheus.

@@ -26,7 +26,7 @@ use roster_engine::{
     health::{ProbeId, ScheduledProbe},
     node::Input,
 };
-use roster_model::{HealthChecker, Probe, ProbeResult};
+use roster_model::{HealthChecker, Probe, ProbeResult, Secret};
 pub use targets::{ProbeTargets, ProbeTargetsError};
 use tokio::{
     sync::Semaphore,
@@ -137,7 +137,7 @@ async fn attempt(
             headers,
             expected_response_code,
         } => {
-            let request = http::request(probe, path, headers)?;
+            let request = http::request(probe, path.reveal(), headers.reveal())?;
             let step = http::describe(&request);
             let exchange = http::exchange(stream, request, *expected_response_code);
             timeout_at(deadline, exchange)
@@ -152,7 +152,7 @@ async fn attempt(
             let user = user.as_deref().filter(|user| !user.is_empty());
             let login = user.map(|user| mysql::MysqlLogin {
                 user,
-                password: password.as_deref().unwrap_or_default(),
+                password: password.as_ref().map_or("", Secret::reveal),
                 command: command.as_deref().unwrap_or_default(),
             });
             timeout_at(deadline, mysql::check_server(stream, login))

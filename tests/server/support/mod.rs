@@ -7,6 +7,7 @@
 pub mod auth;
 mod certificates;
 pub mod dns;
+pub mod flood;
 mod http;
 mod issuer;
 mod node;

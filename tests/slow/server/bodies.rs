@@ -4,17 +4,11 @@
 //! The routes and the types of requests come from the tables of the node, so a new one is covered
 //! without an edit. The node is a process of its own, so that its memory can be measured.
 
-use std::{
-    convert::Infallible,
-    io::{Cursor, Write},
-};
+use std::io::{Cursor, Write};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use bytes::Bytes;
-use futures_util::{StreamExt, future::select_all, stream};
-use http_body_util::StreamBody;
-use hyper::{Request, body::Frame, client::conn::http2};
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use futures_util::future::select_all;
 use prost::Message;
 use roster_api::{
     http::route::{Method, RouteHandler},
@@ -31,28 +25,32 @@ use tempfile::TempDir;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
-    task::JoinSet,
     time::timeout,
 };
 use tonic::Code;
 use zip::{ZipWriter, write::SimpleFileOptions};
 
 use crate::{
-    server::support::{RawClient, SETUP, Session, auth::signed, parsed},
+    server::support::{
+        RawClient, SETUP, Session,
+        auth::signed,
+        flood::{FORM, Flood, OpenRequest},
+        parsed,
+    },
     support::{
         self, DEADLINE, Launch, MACHINE, Node, NodeProcess, path, roster, run_command, until,
     },
 };
 
 const JSON: &str = "application/json";
-const FORM: &str = "application/x-www-form-urlencoded";
 const PASSWORD: &str = "long-enough";
 
 /// By how much requests that come one after the other may raise the memory of a node. Parsed, the
 /// largest body of tiny objects would take four times as much.
 const MAX_GROWTH: u64 = 320 << 20;
-/// With the connection limit of the scene, so many unfinished requests cannot all be kept.
-const UNFINISHED: usize = 32;
+/// So many connections, each with so many open requests, exceed a budget of 2 MiB.
+const CONNECTIONS: usize = 8;
+const OPEN_REQUESTS: usize = 15;
 
 /// A node with logins.
 struct Scene {
@@ -76,12 +74,14 @@ struct Target {
 
 impl Scene {
     async fn new() -> Self {
+        Self::with("--unstable-request-connection-bytes 131072").await
+    }
+
+    async fn with(flags: &str) -> Self {
         let data = tempfile::tempdir().expect("a directory");
         let mut launch = Launch::single(data.path().join("node"));
-        let arguments = format!(
-            "--auth on --admin-password {PASSWORD} --unstable-request-connection-bytes 131072 \
-             --write-timeout 10s"
-        );
+        let arguments =
+            format!("--auth on --admin-password {PASSWORD} --write-timeout 10s {flags}");
         launch.more = arguments.split(' ').map(str::to_owned).collect();
         let node = NodeProcess::start(launch);
         node.wait_until_ready().await;
@@ -144,40 +144,40 @@ impl Scene {
         status.parse().expect("a status")
     }
 
-    /// Begins many requests on one HTTP/2 connection, and finishes none. A route must answer
-    /// without the body, or count it and so refuse one. Otherwise they all wait for their timeout.
-    async fn check_unfinished(&self, target: &Target, token: &str, beginning: Bytes) {
-        let socket = TcpStream::connect(&self.node.address)
-            .await
-            .expect("the node accepts");
-        let (mut sender, connection) = http2::handshake(TokioExecutor::new(), TokioIo::new(socket))
-            .await
-            .expect("HTTP/2");
-        let _driver = JoinSet::from_iter([connection]);
-
-        let mut responses = Vec::new();
-        for _ in 0..UNFINISHED {
-            let frames = stream::iter([Ok::<_, Infallible>(Frame::data(beginning.clone()))]);
-            let request = Request::builder()
-                .method(target.method)
-                .uri(format!("http://{}{}", self.node.address, target.path))
-                .header("accesstoken", token)
-                .header("cookie", format!("roster-session={token}"))
-                .header("content-type", target.content_type)
-                .body(StreamBody::new(frames.chain(stream::pending())))
-                .expect("a request");
-            sender.ready().await.expect("the connection is open");
-            responses.push(Box::pin(sender.send_request(request)));
+    /// Opens many connections with many requests each, and reads no response. Whether the requests
+    /// are `is_complete` or not, they must be answered or shed. Otherwise they wait for a timeout.
+    async fn check_open_requests(
+        &self,
+        target: &Target,
+        token: &str,
+        body: Bytes,
+        is_complete: bool,
+    ) {
+        let request = OpenRequest {
+            method: target.method,
+            path: target.path.clone(),
+            headers: vec![
+                ("accesstoken", token.to_owned()),
+                ("cookie", format!("roster-session={token}")),
+                ("content-type", target.content_type.to_owned()),
+                ("long-pulling-timeout", "120000".to_owned()),
+            ],
+            body,
+            is_complete,
+        };
+        let mut floods = Vec::new();
+        for _ in 0..CONNECTIONS {
+            floods.push(Flood::of(self.node.http_port(), &request, OPEN_REQUESTS).await);
         }
 
+        let responses = floods
+            .iter_mut()
+            .map(|flood| Box::pin(flood.next_response()));
         let Ok((response, ..)) = timeout(DEADLINE, select_all(responses)).await else {
-            panic!("unfinished requests are not counted: {target:?}");
+            panic!("open requests are not counted: {request:?}");
         };
-        let status = response.expect("a response").status();
-        assert_ne!(
-            status, 408,
-            "unfinished requests are not counted: {target:?}"
-        );
+        let has_timed_out = response.is_some_and(|response| response.status() == 408);
+        assert!(!has_timed_out, "open requests are not counted: {request:?}");
     }
 
     async fn connect(&self) -> Session {
@@ -328,8 +328,6 @@ async fn no_body_for_any_route_or_request_type_takes_the_memory_of_a_node() {
     for target in http_targets() {
         let bodies = large_bodies(&target);
         for (caller, token) in &scene.callers {
-            scene.check_unfinished(&target, token, "{".into()).await;
-
             if let Some(limit) = target.body_bytes {
                 let status = scene.send(&target, token, limit + 1, b"").await;
                 assert!(
@@ -347,21 +345,8 @@ async fn no_body_for_any_route_or_request_type_takes_the_memory_of_a_node() {
     }
     let messages = large_messages();
     for kind in RequestType::SERVED {
-        let target = Target {
-            method: "POST",
-            path: "/Request/request".to_owned(),
-            content_type: "application/grpc",
-            body_bytes: None,
-        };
         for (caller, token) in &scene.callers {
-            // All of the message but its last byte.
             let mut request = signed(kind.name(), &"{}", token);
-            let length = request.encoded_len() as u32 + 1;
-            let beginning = [&[0], &length.to_be_bytes()[..], &request.encode_to_vec()].concat();
-            scene
-                .check_unfinished(&target, token, beginning.into())
-                .await;
-
             let session = scene.connect().await;
             for body in &messages {
                 let answer = session.client.unary(signed(kind.name(), body, token)).await;
@@ -382,6 +367,52 @@ async fn no_body_for_any_route_or_request_type_takes_the_memory_of_a_node() {
 
     let config = json!({"dataId": "a", "content": "x".repeat(limits::CONFIG_BYTES)});
     scene.post("/roster/v1/configs/content", &config).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "slow in a debug build, and needs /proc; run by make verify-all"]
+async fn open_requests_count_for_any_route_or_request_type() {
+    let _shared = MACHINE.read().await;
+    let scene = Scene::with("--max-inflight-bytes 2MiB").await;
+
+    for target in http_targets() {
+        // A complete request must not end the session that the later ones need.
+        let waiting = OpenRequest::long_poll("").body;
+        let is_logout = target.path.contains("logout");
+        for (caller, token) in &scene.callers {
+            scene
+                .check_open_requests(&target, token, "{".into(), false)
+                .await;
+            if !is_logout {
+                scene
+                    .check_open_requests(&target, token, waiting.clone(), true)
+                    .await;
+            }
+            scene.check_memory(&format!("{caller}, {target:?}"));
+        }
+    }
+
+    let target = Target {
+        method: "POST",
+        path: "/Request/request".to_owned(),
+        content_type: "application/grpc",
+        body_bytes: None,
+    };
+    for kind in RequestType::SERVED {
+        for (caller, token) in &scene.callers {
+            // Without a set-up, a complete request waits for one.
+            let request = signed(kind.name(), &"{}", token);
+            let length = (request.encoded_len() as u32).to_be_bytes();
+            let message = Bytes::from([&[0], &length[..], &request.encode_to_vec()].concat());
+            scene
+                .check_open_requests(&target, token, message.slice(..10), false)
+                .await;
+            scene
+                .check_open_requests(&target, token, message, true)
+                .await;
+            scene.check_memory(&format!("{caller}, {kind:?}"));
+        }
+    }
 }
 
 /// A zip with the most files. They come close to the limits for a zip and for all configs.

@@ -5,6 +5,7 @@ mod bodies;
 mod golden;
 mod http_golden;
 mod leaks;
+mod limits;
 mod serving;
 mod settings;
 #[path = "../../server/support/mod.rs"]

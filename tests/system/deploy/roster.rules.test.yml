@@ -103,6 +103,29 @@ tests:
         description: Its limit leaves no room for a burst of writes or a snapshot. Raise it on all nodes; roster doctor says how far.
   - {eval_time: 3m, alertname: RosterMemoryLimitTooLow, exp_alerts: []}
 
+# Node a stays at a limit, and node b has one burst.
+- interval: 1m
+  input_series:
+  - {series: 'roster_limit_usage_ratio{job="roster",instance="a",limit="stream-memory"}', values: '0.9x15'}
+  - {series: 'roster_limit_usage_ratio{job="roster",instance="b",limit="request-memory"}', values: '0 1 1 0x12'}
+  - {series: 'roster_refused_messages_total{job="roster",instance="a",budget="node"}', values: '0+5x15'}
+  - {series: 'roster_shed_connections_total{job="roster",instance="b"}', values: '0 50 99x13'}
+  alert_rule_test:
+  - eval_time: 6m
+    alertname: RosterLimitNear
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: a, limit: stream-memory}
+      exp_annotations:
+        summary: the limit stream-memory of a is at 90%
+        description: At the limit, new work is rejected. roster doctor names the largest holder, and the setting to raise.
+  - eval_time: 12m
+    alertname: RosterShedsLoad
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: a}
+      exp_annotations:
+        summary: a has been rejecting or disconnecting a caller for 10 min
+        description: The caller holds more than its share of max_inflight_bytes. roster doctor names it.
+
 # One node has found that its data differs.
 - interval: 1m
   input_series:

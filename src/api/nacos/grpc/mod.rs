@@ -54,13 +54,8 @@ impl NacosGrpc {
         }
     }
 
-    /// Opens the stream for pushes. Refuses a call of any other method, as Nacos does.
+    /// Opens the stream for pushes.
     pub(crate) async fn open_stream(&self, mut request: Request<Incoming>) -> Response<Body> {
-        let path = request.uri().path();
-        if path != "/BiRequestStream/requestBiStream" {
-            return status::method_not_found(path).into_http();
-        }
-
         let compression = codec::accepted_compression(request.headers());
         request.extensions_mut().insert(compression);
         let Ok(mut response) = self.stream.clone().call(request).await;

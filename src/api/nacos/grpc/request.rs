@@ -11,7 +11,7 @@ use roster_engine::{
     registry::Selection,
 };
 use roster_model::{
-    CONSISTENCY, ClusterFilter, Consistency, PersistentOperation, Proposal, Published,
+    Action, CONSISTENCY, ClusterFilter, Consistency, PersistentOperation, Proposal, Published,
     RegistryError, ServiceKey,
 };
 use roster_runtime::{
@@ -107,6 +107,7 @@ impl UnaryService {
             app: header_of(payload, APP),
             compression,
         };
+        charge_connection(connection, &principal);
         let memory = memory.and_then(|arrived| reserve_decoded(arrived, body_of(payload), &caller));
         let mut answer = if let Err(error) = memory {
             Err(overloaded(kind, connection, error))
@@ -601,6 +602,18 @@ impl UnaryService {
             .runtime()
             .handle(input)
             .map_err(|rejection| refusal(&rejection))
+    }
+}
+
+/// Charges a connection to the sender of a request on it, once it is set up.
+///
+/// The connections of SDKs with permissions are what a node is sized for, and may need much more
+/// than `max_inflight_bytes`. So they are exempt.
+fn charge_connection(connection: &Connection, principal: &Principal) {
+    if connection.is_registered() {
+        let memory = connection.memory();
+        memory.exempt_if(|| principal.may_any(Action::Read) || principal.may_any(Action::Write));
+        memory.charge_to(&principal.quota_key());
     }
 }
 

@@ -41,13 +41,6 @@ impl NacosGrpc {
             self.reserve_for_message(&mut reservation, connection, arrived, bytes)
         };
 
-        // A connection with too many unfinished messages must reserve memory before reading.
-        // This message counts as unfinished until `reading` is dropped.
-        let reading = connection.begin_reading();
-        if let Err(error) = reserve(&[], reading.deposit()) {
-            return Ok((placeholder_message(String::new()), Err(error)));
-        }
-
         let mut message = BytesMut::new();
         let mut budget_check = Ok(());
         while !is_too_long(&message)

@@ -8,7 +8,7 @@ use roster_model::CloseReason;
 use roster_net::grpc::bi_request_stream_server;
 use roster_runtime::{
     Quoted,
-    connection::{Connection, Connections, Outbound, ReadGuard},
+    connection::{Connection, Connections, Outbound},
 };
 use roster_wire as wire;
 use roster_wire::proto::Payload;
@@ -27,8 +27,7 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
     type requestBiStreamStream = stream::Empty<Result<Payload, Status>>;
 
     /// Opens a client's stream: spawns the task that reads its messages, and attaches the queue of
-    /// pushes to the response. Refuses if the node takes no clients, or if the connection has too
-    /// many streams.
+    /// pushes to the response. Refuses if the node takes no clients.
     async fn request_bi_stream(
         &self,
         request: Request<Streaming<Payload>>,
@@ -44,14 +43,6 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
             .check_new_client()
             .map_err(|error| status::not_serving(&error))?;
 
-        // The stream counts towards the connection's limit for as long as this guard lives.
-        let reading = connection.begin_reading();
-        if reading.is_excessive() {
-            return Err(Status::resource_exhausted(
-                "this connection has too many streams",
-            ));
-        }
-
         let compression = request.extensions().get().copied().unwrap_or_default();
         let outbound = self.connections.outbound(&connection, compression);
         let reader = InboundStream {
@@ -60,7 +51,6 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
             outbound: outbound.clone(),
             carries_pushes: false,
             dialed: request.extensions().get().cloned(),
-            _reading: reading,
         };
 
         // The response must start before the client sends a message: some SDKs wait for its
@@ -83,7 +73,6 @@ struct InboundStream {
     carries_pushes: bool,
     /// The host and port that the client has connected to. They may be those of a proxy.
     dialed: Option<Authority>,
-    _reading: ReadGuard,
 }
 
 impl InboundStream {

@@ -67,12 +67,13 @@ impl TestClient {
             push_budget: 1 << 20,
             connection_budget: 1 << 20,
             node_budget: 1 << 20,
+            sockets: 8,
             metadata: 1 << 10,
         };
         let metrics = Metrics::install().expect("metrics");
         let connections = Connections::new(runtime, metrics.clone(), settings);
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let transport = connections.accept(address, address);
+        let transport = connections.accept(address, address).expect("room");
         let connection = transport.connection();
         let outbound = connections.outbound(connection, Compression::None);
         let setup = Setup {

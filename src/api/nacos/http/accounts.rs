@@ -12,10 +12,9 @@ use roster_engine::{
     node::NodeError,
 };
 use roster_model::{
-    AccessError, AccessOperation, Permission, Proposal, RegistryError, RoleMember,
+    AccessError, AccessOperation, MASK, Permission, Proposal, RegistryError, RoleMember,
     check_account_name,
 };
-use roster_wire::MASK;
 use serde_json::{Value, json};
 
 use super::{page::PagedList, prelude::*};

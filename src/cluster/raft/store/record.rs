@@ -13,7 +13,7 @@ use crate::raft::store::{
 
 /// The format of the store, including its log entries. New kinds of Raft data need no other number,
 /// but a new cluster version.
-pub(super) const FORMAT: u8 = 7;
+pub(super) const FORMAT: u8 = 8;
 const HEAD: usize = 1 + 4 + 4;
 /// The maximum number of bytes of content in a part. With its head a part has 4 KiB.
 pub(super) const PART: usize = 4_096 - HEAD;

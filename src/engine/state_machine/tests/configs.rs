@@ -220,7 +220,7 @@ fn the_oldest_versions_go_first() {
         (versions.len(), versions.last().expect("some").as_str()),
         (1 + limits::FORMER_CONFIGS, "4 ann")
     );
-    // Long versions push out those of the whole namespace, and never a current one.
+    // Once all versions together are too long, the longest histories are cut to the same length.
     let mut publish_long = |count: usize, letter: &str| {
         for number in 0..count {
             let mut long = config(&format!("long{}", number % 4), &format!("{letter}{number}"));
@@ -231,7 +231,7 @@ fn the_oldest_versions_go_first() {
     };
     assert_eq!(
         [publish_long(60, "x"), publish_long(10, "y")],
-        [1 + limits::FORMER_CONFIGS, 1]
+        [1 + limits::FORMER_CONFIGS, 17]
     );
 }
 
@@ -255,6 +255,27 @@ fn the_namespace_with_the_largest_history_loses_first() {
     let kept = scene.configs.versions(&greedy);
     let (oldest, _) = kept.last().expect("some");
     assert_eq!((kept.len(), oldest.content.text().as_str()), (16, "4"));
+}
+
+#[test]
+fn within_a_namespace_the_config_with_the_most_versions_loses_first() {
+    let mut scene = Scene::new();
+    for content in ["one", "two"] {
+        scene.publish(config("a", content));
+    }
+
+    // Each version counts with 4 MiB, so 15 of them fit. In the end, each config has at most one.
+    for (configs, versions) in [(2, 12), (20, 2)] {
+        for number in 0..configs * versions {
+            let mut long = config(
+                &format!("generated-{}", number % configs),
+                &number.to_string(),
+            );
+            long.attributes.schema = Some("x".repeat(limits::FORMER_CONFIG_BYTES / 32).into());
+            scene.publish(long);
+        }
+        assert_eq!(scene.versions("a"), ["two -", "one ann"]);
+    }
 }
 
 /// A config that takes 100 kB. Content would be compressed, so the bytes are in an attribute.

@@ -17,7 +17,7 @@ use strum::IntoEnumIterator;
 
 use crate::{
     description::Description,
-    state_machine::{ApplyResult, State, StorageLevel},
+    state_machine::{ApplyResult, State, StorageLevel, storage::Account},
 };
 
 const TOTAL: usize = 1024 * 1024;
@@ -686,6 +686,39 @@ fn above_the_limits_only_growth_is_refused() {
 }
 
 #[test]
+fn repairs_use_a_bounded_reserve_and_leave_it_when_there_is_room() {
+    let mut scene = Scene::new(TOTAL);
+    let long = "x".repeat(1_000);
+    scene.accept(publish(config(TENANT, 1, &long)));
+    scene.accept(publish(config(TENANT, 1, "short")));
+    scene.quotas.storage = "shop=1".parse().unwrap();
+
+    scene.refuse(publish(config(TENANT, 1, &"y".repeat(1_000))));
+    scene.accept(publish(config(TENANT, 1, &long)));
+    // The config can still be changed afterwards.
+    scene.accept(publish(config(TENANT, 1, "fixed")));
+
+    let disable = Amendment {
+        enabled: Amended::Set(false),
+        ..Amendment::default()
+    };
+    scene.refuse(amend([1], &labelling("only metadata")));
+    let (disabled, refusal) = scene.fill(|port| amend([port], &disable));
+    assert!(
+        disabled > 50 && refusal.to_string().contains("storage_quota"),
+        "{disabled}: {refusal}"
+    );
+    scene.accept(drain("other", address("10.0.0.1", 1)));
+    assert_eq!(scene.restored().levels(), scene.levels());
+
+    scene.quotas.storage = "".parse().unwrap();
+    scene.accept(publish(config(TENANT, 1, "with room")));
+    scene.accept(amend(1..disabled, &disable));
+    let reserve = StorageScope::Repairs(TENANT.into());
+    assert!(scene.levels().iter().all(|level| level.scope != reserve));
+}
+
+#[test]
 fn the_drains_of_one_namespace_leave_room_for_those_of_others() {
     let mut scene = Scene::new(TOTAL);
     let (_, refusal) = scene.fill(|port| drain(TENANT, address("10.0.0.1", port)));
@@ -730,9 +763,9 @@ fn a_service_counts_as_long_as_it_has_persistent_instances() {
     let mut scene = Scene::new(TOTAL);
     let empty = scene.levels();
     let mut cost = |proposal| {
-        let before = scene.state.usage.sum();
+        let before = scene.state.usage.bytes(Account::Cluster);
         scene.accept(proposal);
-        scene.state.usage.sum() - before
+        scene.state.usage.bytes(Account::Cluster) - before
     };
 
     let first = cost(register("orders", 80, ""));
@@ -749,9 +782,12 @@ fn metadata_counts_with_the_length_that_it_has_in_a_list() {
     let cost = |text: &str| {
         let mut scene = Scene::new(TOTAL);
         scene.accept(register("orders", 80, text));
-        let instance = scene.state.usage.sum();
+        let instance = scene.state.usage.bytes(Account::Cluster);
         scene.accept(amend([80], &labelling(text)));
-        (instance, scene.state.usage.sum() - instance)
+        (
+            instance,
+            scene.state.usage.bytes(Account::Cluster) - instance,
+        )
     };
     assert_eq!(cost(&"\u{1}".repeat(10)), cost(&"x".repeat(60)));
 }

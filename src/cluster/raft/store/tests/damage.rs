@@ -95,7 +95,7 @@ async fn an_emptied_or_truncated_database_is_not_taken_for_a_new_one() {
 async fn errors_name_missing_files_and_say_what_to_do_about_other_formats() {
     let (_dir, store_dir) = used().await;
     let format = |format: u8| [&[format][..], &crc32fast::hash(&[format]).to_be_bytes()].concat();
-    for other in [6, 8] {
+    for other in [7, 9] {
         fs::write(store_dir.join("format"), format(other)).expect("writes");
         let error = Store::open(&store_dir, &KeyRing::default())
             .err()
@@ -103,13 +103,13 @@ async fn errors_name_missing_files_and_say_what_to_do_about_other_formats() {
             .to_string();
         for part in [
             &format!("has format {other}"),
-            "only format 7",
+            "only format 8",
             "Make a backup with the version",
         ] {
             assert!(error.contains(part), "{error}");
         }
     }
-    fs::write(store_dir.join("format"), format(7)).expect("writes");
+    fs::write(store_dir.join("format"), format(8)).expect("writes");
     drop(Store::open(&store_dir, &KeyRing::default()).expect("opens"));
     flip(&store_dir.join("format"), 3);
     assert!(damage(&store_dir).contains("format"));

@@ -1,0 +1,147 @@
+//! Takes memory back from callers that hold more than their share.
+//!
+//! Rejecting their new work is not enough. Unauthenticated callers share one limit with every SDK
+//! that has only just connected, and the share of a user shrinks when others need memory.
+
+use std::{cmp::Reverse, collections::HashMap, sync::Arc, time::Duration};
+
+use roster_model::CloseReason;
+use strum::VariantArray;
+
+use super::{Connection, Connections, ledger::MemoryClass};
+use crate::{Level, QuotaKey, metrics::names};
+
+/// The pause between two rounds, in which closed connections free their memory.
+const PAUSE: Duration = Duration::from_millis(20);
+
+impl Connections {
+    /// Sheds connections and requests whenever a caller exceeds a limit. Never completes.
+    pub async fn shed_load(self: Arc<Self>) {
+        loop {
+            self.budget.shortage.notified().await;
+            self.shed_unauthenticated();
+            for &class in MemoryClass::VARIANTS {
+                self.shed_largest_holder(class);
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    fn shed_unauthenticated(&self) {
+        let (held, limit) = self.budget.ledger.lock().unauthenticated_level();
+        if held <= limit {
+            return;
+        }
+
+        let now = self.runtime().clock().tick();
+        let mut candidates = Vec::new();
+        for connection in self.transports() {
+            let state = connection.memory.state.lock();
+            if let QuotaKey::Anonymous(_) = state.payer {
+                let bytes = state.charged.sum() + state.sheddable.sum();
+                let age = now.since(connection.accepted);
+                candidates.push((state.payer.clone(), bytes, age, connection.clone()));
+            }
+        }
+        self.shed(order_unauthenticated(candidates), excess(held, limit));
+    }
+
+    fn shed_largest_holder(&self, class: MemoryClass) {
+        let Some(Level {
+            holder,
+            used: held,
+            limit,
+        }) = self.memory_level(class)
+        else {
+            return;
+        };
+        // Rejections keep a holder near its limit, and disturb it less. Only idle connections are
+        // worth closing before that.
+        let threshold = match class {
+            MemoryClass::Connections => limit - limit / 8,
+            MemoryClass::Streams | MemoryClass::Requests => limit + limit / 8,
+        };
+        if held <= threshold {
+            return;
+        }
+
+        let mut candidates = Vec::new();
+        for connection in self.transports() {
+            let is_client = connection.is_registered();
+            let state = connection.memory.state.lock();
+            let is_busy = state.charged.sum() > state.charged[MemoryClass::Connections];
+            let is_spared = class == MemoryClass::Connections && (is_client || is_busy);
+            if state.payer == holder && !is_spared {
+                let bytes = state.charged[class] + state.sheddable[class];
+                candidates.push((bytes, connection.clone()));
+            }
+        }
+        candidates.sort_by_key(|(bytes, connection)| (Reverse(*bytes), connection.accepted));
+
+        // If the memory is in work that cannot be shed, the holder's ordinary requests must stay.
+        let sheddable: usize = candidates.iter().map(|(bytes, _)| bytes).sum();
+        let most = sheddable.saturating_sub(self.settings().node_budget / 16);
+        self.shed(candidates, excess(held, limit).min(most));
+    }
+
+    /// Sheds the first `candidates`, each with its bytes, until `excess` bytes are free.
+    fn shed(&self, candidates: Vec<(usize, Arc<Connection>)>, mut excess: usize) {
+        let views = self.runtime().reader().views();
+        for (bytes, connection) in candidates {
+            if excess == 0 {
+                return;
+            }
+            excess = excess.saturating_sub(bytes);
+
+            ::metrics::counter!(names::SHED_CONNECTIONS).increment(1);
+            if views.count_publications(connection.id()) > 0 {
+                connection.memory.shed_requests();
+            } else {
+                self.close(&connection, CloseReason::MemoryLimit);
+            }
+        }
+    }
+}
+
+/// The bytes to shed. That leaves an eighth of the limit free, so that rounds are rare.
+fn excess(held: usize, limit: usize) -> usize {
+    held.saturating_sub(limit - limit / 8)
+}
+
+/// Orders connections for shedding. Each is given with its address, its bytes and its age.
+///
+/// Addresses are cut back to the same level. Within an address, those go first that have held the
+/// most memory for the longest time. So a starting SDK comes last, even behind a shared proxy.
+fn order_unauthenticated<T>(mut connections: Vec<(QuotaKey, usize, u64, T)>) -> Vec<(usize, T)> {
+    connections.sort_by_key(|(_, bytes, age, _)| *bytes as u64 * (age + 1));
+
+    let mut levels = HashMap::<QuotaKey, usize>::new();
+    let mut ranked = Vec::new();
+    for (address, bytes, _, connection) in connections {
+        let level = levels.entry(address).or_default();
+        *level += bytes;
+        ranked.push((*level, (bytes, connection)));
+    }
+    ranked.sort_by_key(|(level, _)| Reverse(*level));
+    ranked.into_iter().map(|(_, entry)| entry).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::IpAddr;
+
+    use super::*;
+
+    #[test]
+    fn a_new_connection_outlasts_the_old_and_the_large_ones_of_its_address() {
+        let at = |host| QuotaKey::Anonymous(IpAddr::from([10, 0, 0, host]).into());
+        let order = order_unauthenticated(vec![
+            (at(1), 56, 10, "starting"),
+            (at(1), 40, 5_000, "idle"),
+            (at(1), 9_000, 5, "flooding"),
+            (at(2), 40, 60_000, "elsewhere"),
+        ]);
+        let order = Vec::from_iter(order.into_iter().map(|(_, name)| name));
+        assert_eq!(order, ["idle", "flooding", "starting", "elsewhere"]);
+    }
+}

@@ -1,0 +1,93 @@
+//! Counts a response in the memory of its connection, until its last byte is written.
+//!
+//! hyper drops a body as soon as its frames are in a buffer. So each frame counts itself.
+
+use std::{
+    pin::Pin,
+    task::{Context, Poll, ready},
+};
+
+use axum::body::{Body, Bytes, HttpBody};
+use hyper::body::Buf;
+use hyper::body::{Frame, SizeHint};
+use roster_runtime::connection::OpenGuard;
+
+/// The body of a response, with the guards that count it.
+pub(super) struct CountedBody {
+    body: Body,
+    request: Option<OpenGuard>,
+    stream: Option<OpenGuard>,
+}
+
+/// The data of a frame, with the guard that counts it.
+pub(super) struct CountedData {
+    data: Bytes,
+    _unsent: Option<OpenGuard>,
+}
+
+impl CountedBody {
+    /// A body that is not counted.
+    pub(super) fn free(body: Body) -> Self {
+        Self {
+            body,
+            request: None,
+            stream: None,
+        }
+    }
+
+    /// The complete response to a `request`.
+    pub(super) fn response(body: Body, request: OpenGuard) -> Self {
+        Self {
+            request: Some(request),
+            ..Self::free(body)
+        }
+    }
+
+    /// A stream. Its frames are not counted, because many streams share their bytes.
+    pub(super) fn stream(body: Body, request: OpenGuard, stream: OpenGuard) -> Self {
+        Self {
+            stream: Some(stream),
+            ..Self::response(body, request)
+        }
+    }
+}
+
+impl HttpBody for CountedBody {
+    type Data = CountedData;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<CountedData>, axum::Error>>> {
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
+        let request = self.request.as_ref().filter(|_| self.stream.is_none());
+        let count = |data: Bytes| CountedData {
+            _unsent: request.map(|request| request.unsent(data.len())),
+            data,
+        };
+        Poll::Ready(frame.map(|frame| Ok(frame.map_data(count))))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
+    }
+}
+
+impl Buf for CountedData {
+    fn remaining(&self) -> usize {
+        self.data.len()
+    }
+
+    fn chunk(&self) -> &[u8] {
+        &self.data
+    }
+
+    fn advance(&mut self, bytes: usize) {
+        self.data.advance(bytes);
+    }
+}
