@@ -148,14 +148,14 @@ async fn requests_of_one_connection_have_a_memory_limit() {
 
 #[tokio::test]
 async fn requests_of_all_connections_have_a_memory_limit() {
-    let node = start(MIB, MIB).await;
+    let node = start(8 * MIB, 8 * MIB).await;
     let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
     let long = registration("s", MIB / 2);
     let (stuck, refused) = block(&session.client, &other.client, &long).await;
     assert!(
         refused["message"]
             .as_str()
-            .is_some_and(|message| message.contains("share of the node's 1048576 bytes"))
+            .is_some_and(|message| message.contains("share of the node's 8388608 bytes"))
     );
     let form = format!(
         "serviceName=s&ip=10.0.0.1&port=80&pad={}",
@@ -164,7 +164,7 @@ async fn requests_of_all_connections_have_a_memory_limit() {
     let request = HttpRequest::new("POST", "/nacos/v1/ns/instance").form(&form);
     let refused = request.to(&node).await;
     assert_eq!(refused.status, 503);
-    assert!(String::from_utf8_lossy(&refused.body).contains("share of the node's 1048576 bytes"));
+    assert!(String::from_utf8_lossy(&refused.body).contains("share of the node's 8388608 bytes"));
     // The connection ends in the middle of a request.
     drop(session);
     answered_with(&other.client, "InstanceRequest", &long, 200).await;
@@ -202,7 +202,7 @@ async fn unread_responses_count_for_the_memory_limit() {
 
 #[tokio::test]
 async fn a_short_body_counts_with_the_memory_of_its_parsed_json() {
-    let node = start(MIB, MIB).await;
+    let node = start(8 * MIB, 8 * MIB).await;
     let (holder, other) = (Session::connect(&node).await, Session::connect(&node).await);
     let stuck = block(&holder.client, &other.client, &registration("s", MIB / 2)).await;
 

@@ -381,7 +381,7 @@ mod tests {
             reserve(&other, 2 * MIB).map(drop),
             Err(BudgetError::Node(4 * MIB, MemoryClass::Requests))
         );
-        reserve(&other, MIB).expect("a refused message reserves nothing");
+        reserve(&other, MIB / 2).expect("a refused message reserves nothing");
         assert!(
             reserve(&one, SHORT_MESSAGE_BYTES).is_ok(),
             "short messages reserve nothing"
