@@ -53,7 +53,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has been rejecting or disconnecting a caller for 10 min"
-      description: The caller holds more than its share of max_inflight_bytes. roster doctor names it.
+      description: The caller holds more than its share of max_inflight_bytes. The log of the node names it.
   - alert: RosterMemberDown
     expr: max by (job) (roster_peers{state="down"}) > 0
     for: 2m

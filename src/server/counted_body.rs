@@ -43,7 +43,7 @@ impl CountedBody {
         }
     }
 
-    /// A stream. Its frames are not counted, because many streams share their bytes.
+    /// The `stream` that a `request` has opened.
     pub(super) fn stream(body: Body, request: OpenGuard, stream: OpenGuard) -> Self {
         Self {
             stream: Some(stream),
@@ -61,9 +61,9 @@ impl HttpBody for CountedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<CountedData>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
-        let request = self.request.as_ref().filter(|_| self.stream.is_none());
+        let guard = self.stream.as_ref().or(self.request.as_ref());
         let count = |data: Bytes| CountedData {
-            _unsent: request.map(|request| request.unsent(data.len())),
+            _unsent: guard.map(|guard| guard.unsent(data.len())),
             data,
         };
         Poll::Ready(frame.map(|frame| Ok(frame.map_data(count))))

@@ -112,6 +112,15 @@ fn rejection(full: BudgetError, is_grpc: bool) -> Response<Body> {
     }
 }
 
+/// Whether a response goes on for as long as its client wants. A download does not.
+fn is_stream(response: &Response<Body>, is_grpc: bool) -> bool {
+    if is_grpc {
+        return !response.body().is_end_stream();
+    }
+    let content_type = response.headers().get(header::CONTENT_TYPE);
+    content_type.is_some_and(|value| value.as_bytes().starts_with(b"text/event-stream"))
+}
+
 /// The settings of hyper for both versions of HTTP.
 fn connection_builder() -> auto::Builder<EagerExecutor> {
     let mut builder = auto::Builder::new(EagerExecutor);
@@ -240,7 +249,9 @@ impl App {
             let connection = &shared.connection;
             let is_grpc = Grpc::is_grpc(&request);
             if let Err(full) = room {
-                return Ok(rejection(full, is_grpc).map(|body| CountedBody::response(body, open)));
+                // The client may not read responses, and a body would keep this one open too.
+                let (head, _) = rejection(full, is_grpc).into_parts();
+                return Ok(Response::from_parts(head, CountedBody::free(Body::empty())));
             }
             let is_call = is_grpc && Grpc::is_unary(&request);
             let is_first_push_stream =
@@ -274,22 +285,19 @@ impl App {
                 connection.load().quota_key = Some(quota_key.clone());
             }
 
-            let body = response.body();
-            Ok(
-                if is_call || body.is_end_stream() || body.size_hint().exact().is_some() {
-                    response.map(|body| CountedBody::response(body, open))
-                } else if is_first_push_stream {
-                    // It is a part of the connection.
-                    response.map(CountedBody::free)
-                } else {
-                    match connection.memory().begin_stream() {
-                        Ok(stream) => response.map(|body| CountedBody::stream(body, open, stream)),
-                        Err(full) => {
-                            rejection(full, is_grpc).map(|body| CountedBody::response(body, open))
-                        }
+            Ok(if is_call || !is_stream(&response, is_grpc) {
+                response.map(|body| CountedBody::response(body, open))
+            } else if is_first_push_stream {
+                // It is a part of the connection.
+                response.map(CountedBody::free)
+            } else {
+                match connection.memory().begin_stream() {
+                    Ok(stream) => response.map(|body| CountedBody::stream(body, open, stream)),
+                    Err(full) => {
+                        rejection(full, is_grpc).map(|body| CountedBody::response(body, open))
                     }
-                },
-            )
+                }
+            })
         });
         responding.instrument(span)
     }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
+use hyper::body::Body as _;
 use roster_model::{ChangedBy, CommittedValue, Config, ConfigAttributes, ConfigKey};
 use roster_test_support::metric;
 use roster_wire::raft::encode_values;
@@ -66,12 +67,12 @@ async fn unfinished_logins_are_shed_and_an_sdk_at_their_address_connects() {
     let provider = register(&node, &tenant).await;
 
     let mut floods = Vec::new();
-    for _ in 0..30 {
+    for _ in 0..50 {
         floods.push(Flood::of(node.http_port(), &OpenRequest::unfinished_login(), 15).await);
     }
-    // Each connection counts with 280 KiB, and all strangers get 3 MiB.
+    // Each connection counts with 280 KiB, and all strangers get 6 MiB.
     eventually("most connections are closed", async || {
-        floods.iter().filter(|flood| !flood.is_closed()).count() <= 11
+        floods.iter().filter(|flood| !flood.is_closed()).count() <= 22
     })
     .await;
 
@@ -82,13 +83,48 @@ async fn unfinished_logins_are_shed_and_an_sdk_at_their_address_connects() {
 }
 
 #[tokio::test]
-async fn unread_responses_are_shed() {
+async fn unread_responses_count_until_further_requests_are_rejected() {
     let (node, _, tenant) = start().await;
-    for token in ["", &tenant] {
-        let request = OpenRequest::get("/roster/v1/cluster", token);
-        let flood = Flood::of(node.http_port(), &request, 1_000).await;
-        eventually("the connection is closed", async || flood.is_closed()).await;
+    let request = OpenRequest::get("/roster/v1/cluster", &tenant);
+    let mut flood = Flood::connect(node.http_port()).await;
+    let mut unread = Vec::new();
+    loop {
+        flood.send(&request);
+        let response = flood.next_response().await.expect("open");
+        if response.status() != 200 {
+            assert_eq!(response.status(), 503);
+            assert!(response.body().is_end_stream(), "it would stay open too");
+            break;
+        }
+        unread.push(response);
+        assert!(unread.len() < 1_000, "never rejected");
     }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn unread_watches_count_with_their_events() {
+    let (node, _, tenant) = start().await;
+    let session = Session::connect(&node).await;
+    let large =
+        |port| json!({"ip": "10.0.0.1", "port": port, "metadata": {"a": "x".repeat(50_000)}});
+    let batch =
+        json!({"type": "batchRegisterInstance", "instances": Vec::from_iter((1..11).map(large))});
+    call_signed(
+        &session,
+        "BatchInstanceRequest",
+        &named("orders", batch),
+        &tenant,
+    )
+    .await;
+
+    // The window lets the first event through, so that the node encodes the large one.
+    let request = OpenRequest::get("/roster/v1/watch", &tenant);
+    let mut flood = Flood::with_window(node.http_port(), 1_000).await;
+    for _ in 0..20 {
+        flood.send(&request);
+    }
+    eventually("the connection is closed", async || flood.is_closed()).await;
     node.stop().await;
 }
 
@@ -119,6 +155,36 @@ async fn long_polls_stop_at_their_limit_and_starve_no_request_of_their_user() {
     );
     register(&node, &tenant).await;
     publish_and_read_40_kb(&node, &tenant).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_admin_whose_streams_are_at_their_limit_gets_a_backup() {
+    let (node, admin, _) = start().await;
+    let mut flood = Flood::of(node.http_port(), &OpenRequest::long_poll(&admin), 100).await;
+    eventually("the streams are at their limit", async || {
+        flood.send(&OpenRequest::long_poll(&admin));
+        usage(&node, "stream-memory").await > 0.985
+    })
+    .await;
+    done(&node, "GET", "/roster/v1/cluster/backup", &admin).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn without_authentication_an_sdk_is_exempt_from_its_server_check_on() {
+    let node = EmbeddedNode::start_with(|raw| raw.max_inflight_bytes = "1MiB".parse().ok()).await;
+    let mut fleet = Vec::new();
+    for _ in 0..40 {
+        let session = Session::connect(&node).await;
+        session
+            .client
+            .call("ServerCheckRequest", "{}")
+            .await
+            .expect("answered");
+        fleet.push(session);
+    }
+    assert_eq!(node.connections().await, 40);
     node.stop().await;
 }
 

@@ -35,8 +35,8 @@ pub struct IdleScan {
     pub connections: usize,
     /// The time of the newest message on any of them.
     pub last_message: Tick,
-    /// The users whose connections may all belong to one process. A node cannot expect to hear
-    /// another client of theirs.
+    /// The users whose connections may all belong to one process, unless the node has many users.
+    /// Their verdicts do not wait for a message of another client.
     pub single_process_users: BTreeSet<Tenant>,
     /// Whether the node is saturated, so that answers may be waiting in its sockets.
     pub is_saturated: bool,
@@ -110,6 +110,9 @@ impl SuspicionDetector {
     pub const DEFAULT_TIMEOUT_MILLIS: Millis = 8_000;
     /// The interval at which [`Self::scan`] must be called. A later call reveals a pause.
     pub const SCAN_MILLIS: Millis = 250;
+
+    /// From so many accounts on, a node expects to hear one of them while its network works.
+    pub const MANY_USERS: usize = MANY;
 
     /// A detector that suspects providers after `timeout` of silence.
     pub fn new(now: Tick, timeout: Millis) -> Self {
@@ -237,8 +240,10 @@ impl SuspicionDetector {
         let silent: usize = hosts_by_user.values().map(Vec::len).sum();
         let is_large_part = silent * 100 >= scan.connections * MANY_CONNECTIONS_PERCENT;
         let hears_nobody = self.is_overdue(now, scan.last_message + ROUND_TRIP_MILLIS);
-        let are_many_users = hosts_by_user.len() >= MANY;
+        // Anybody may connect without an account, so such providers are no evidence for others.
+        let accounts = hosts_by_user.keys().filter(|user| user.is_some()).count();
         hosts_by_user.retain(|user, hosts| {
+            let are_many_users = accounts + usize::from(user.is_none()) >= MANY;
             let are_many_hosts = BTreeSet::from_iter(&*hosts).len() >= MANY;
             let are_several_processes =
                 hosts.len() > 1 && !scan.single_process_users.contains(user);
@@ -467,6 +472,13 @@ mod tests {
                 Verdict::Suspected
             );
         }
+    }
+
+    #[test]
+    fn a_user_gains_nothing_by_also_connecting_without_an_account() {
+        let mut scene = Scene::new(10);
+        scene.user_of = |number| (number > 0).then(|| number.to_compact_string());
+        assert_eq!(count(&scene.pass(12_500, 0..3), Suspect), 2);
     }
 
     #[test]

@@ -19,6 +19,10 @@ use crate::{
     },
 };
 
+/// A repair may add so much metadata. The Nacos console sends all of it with each change of an
+/// instance.
+const REPAIR_METADATA_BYTES: usize = 2048;
+
 /// What a proposal did.
 #[derive(Clone, Debug)]
 pub struct ApplyResult {
@@ -450,27 +454,40 @@ impl Edit<'_> {
         limits: StorageLimits,
         value: &mut CommittedValue,
     ) -> Result<Option<Pair>, StorageError> {
-        match self.insert_within(limits, value) {
-            Err(full @ StorageError::Full { .. }) if self.is_repair(value) => {
-                value.set_in_reserve(true);
-                self.insert_within(limits, value).map_err(|_| full)
-            }
-            inserted => inserted,
+        let full = match self.insert_within(limits, value) {
+            Err(full @ StorageError::Full { .. }) => full,
+            inserted => return inserted,
+        };
+
+        let stored = self.state.get(&value.key());
+        if self.is_repair(value, stored.as_ref()) {
+            value.set_in_reserve(true);
+            self.insert_within(limits, value)
+        } else if stored.is_some_and(|stored| stored.is_in_reserve()) {
+            // Any other change may stay in the reserve if it needs no more room.
+            value.set_in_reserve(true);
+            let no_room = StorageLimits { total: 0, ..limits };
+            self.insert_within(no_room, value).map_err(|_| full)
+        } else {
+            Err(full)
         }
     }
 
-    /// Whether a value steers traffic, takes a config back to a former content, or replaces a value
-    /// that did. This does not depend on the request, because Nacos tools roll back by publishing.
-    fn is_repair(&self, value: &CommittedValue) -> bool {
-        let is_repair = match value {
+    /// Whether a value steers traffic, or takes a config back to a former content. This does not
+    /// depend on the request, because Nacos tools roll back by publishing.
+    fn is_repair(&self, value: &CommittedValue, stored: Option<&CommittedValue>) -> bool {
+        match value {
             CommittedValue::Override { value, .. } => {
-                value.weight.is_some() || value.enabled.is_some()
+                let stored_bytes = match stored {
+                    Some(CommittedValue::Override { value, .. }) => value.metadata.kept_bytes(),
+                    _ => 0,
+                };
+                (value.weight.is_some() || value.enabled.is_some())
+                    && value.metadata.kept_bytes() <= stored_bytes.max(REPAIR_METADATA_BYTES)
             }
             CommittedValue::Config(config) => self.was_published(config),
-            _ => return false,
-        };
-        let stored = || self.state.get(&value.key());
-        is_repair || stored().is_some_and(|stored| stored.is_in_reserve())
+            _ => false,
+        }
     }
 
     /// Inserts a value so that it can be undone. Fails, and changes nothing, if the value is too

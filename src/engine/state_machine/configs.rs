@@ -169,8 +169,14 @@ impl Edit<'_> {
                 return Ok(());
             }
             let is_removal = false;
-            self.add_former_version(previous, config.changed.clone(), is_removal);
-        } else if is_gray_release && gray_names.len() >= limits::GRAY_RELEASES {
+            let history = self.add_former_version(previous, config.changed.clone(), is_removal);
+            // A rollback is recognized by the version that the history may drop now.
+            self.put(CommittedValue::Config(config));
+            self.trim_history(&history);
+            return Ok(());
+        }
+
+        if is_gray_release && gray_names.len() >= limits::GRAY_RELEASES {
             let limit = limits::GRAY_RELEASES;
             return Err(ConfigError::Invalid(format!(
                 "a config has {limit} gray releases at most; stop one first"
@@ -328,7 +334,8 @@ impl Edit<'_> {
                 config.audience.gray_name(),
             ));
             let is_removal = true;
-            self.add_former_version(config, by.clone(), is_removal);
+            let history = self.add_former_version(config, by.clone(), is_removal);
+            self.trim_history(&history);
         }
         Ok(())
     }
@@ -348,7 +355,8 @@ impl Edit<'_> {
         if !self.state.former_configs(&config.key).any(is_it) {
             config.revision = self.next_revision();
             self.state.turn += 1;
-            self.add_former_version(config, end.by, end.is_removal);
+            let history = self.add_former_version(config, end.by, end.is_removal);
+            self.trim_history(&history);
         }
     }
 
@@ -397,17 +405,21 @@ impl Edit<'_> {
         names.filter(|name| !name.is_empty()).collect()
     }
 
-    /// Whether the history of a config has its content.
+    /// Whether a new version of a config has the content of one before the version that it replaces.
     pub(super) fn was_published(&self, config: &Config) -> bool {
-        self.state.former_configs(&config.key).any(|until| {
+        let mut earlier = self
+            .state
+            .former_configs(&config.key)
+            .filter(|until| *until != config.revision);
+        earlier.any(|until| {
             let former = self.state.get(&CommittedKey::FormerConfig(config.key.clone(), until));
             matches!(former, Some(CommittedValue::FormerConfig(former)) if former.config.md5 == config.md5)
         })
     }
 
-    /// Adds a replaced or removed version to the history. Then drops old versions beyond the limit
-    /// for one config, and beyond the total size limit.
-    fn add_former_version(&mut self, config: Config, by: ChangedBy, is_removal: bool) {
+    /// Adds a replaced or removed version to its history, which the caller must trim.
+    #[must_use]
+    fn add_former_version(&mut self, config: Config, by: ChangedBy, is_removal: bool) -> HistoryId {
         let history = HistoryId::of(&config);
         let end = VersionEnd {
             revision: self.next_revision(),
@@ -418,10 +430,14 @@ impl Edit<'_> {
             end,
             config,
         })));
+        history
+    }
 
-        let size = self.state.former.sizes.get(&history);
+    /// Drops old versions beyond the limit for one history, and beyond the total size limit.
+    fn trim_history(&mut self, history: &HistoryId) {
+        let size = self.state.former.sizes.get(history);
         if size.is_some_and(|(versions, _)| *versions > limits::FORMER_CONFIGS) {
-            self.drop_oldest_version(&history);
+            self.drop_oldest_version(history);
         }
         while let Some(longest) = self.state.former.next_to_trim() {
             self.drop_oldest_version(&longest);

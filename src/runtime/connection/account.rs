@@ -49,8 +49,9 @@ pub struct MemoryAccount {
     /// Open requests, including streams.
     requests: AtomicUsize,
     streams: AtomicUsize,
-    /// Bytes of responses that wait in the buffers of the HTTP library.
-    unsent: AtomicUsize,
+    /// Bytes that wait in the buffers of the HTTP library: of responses, and of streams.
+    unsent_responses: AtomicUsize,
+    unsent_events: AtomicUsize,
     /// Whether a request has ended since the last settlement.
     has_answered: AtomicBool,
     pub(super) state: Mutex<AccountState>,
@@ -94,7 +95,8 @@ pub struct OpenGuard {
 enum OpenKind {
     Request,
     Stream,
-    Unsent(usize),
+    UnsentResponse(usize),
+    UnsentEvent(usize),
 }
 
 impl MemoryAccount {
@@ -104,7 +106,8 @@ impl MemoryAccount {
             budget,
             requests: AtomicUsize::new(0),
             streams: AtomicUsize::new(0),
-            unsent: AtomicUsize::new(0),
+            unsent_responses: AtomicUsize::new(0),
+            unsent_events: AtomicUsize::new(0),
             has_answered: AtomicBool::new(false),
             state: Mutex::new(AccountState {
                 payer,
@@ -159,7 +162,8 @@ impl MemoryAccount {
         match kind {
             OpenKind::Request => (&self.requests, 1),
             OpenKind::Stream => (&self.streams, 1),
-            OpenKind::Unsent(bytes) => (&self.unsent, bytes),
+            OpenKind::UnsentResponse(bytes) => (&self.unsent_responses, bytes),
+            OpenKind::UnsentEvent(bytes) => (&self.unsent_events, bytes),
         }
     }
 
@@ -231,7 +235,7 @@ impl MemoryAccount {
         let is_exceeded = |&class: &MemoryClass| {
             usage[class] > state.charged[class] && ledger.is_exceeded(&state.payer, class)
         };
-        if MemoryClass::VARIANTS.iter().any(is_exceeded) {
+        if MemoryClass::VARIANTS.iter().any(is_exceeded) || ledger.has_too_many_strangers() {
             self.budget.shortage.notify_one();
         }
         state.charged = usage;
@@ -241,7 +245,12 @@ impl MemoryAccount {
         let mut usage = Usage::default();
         let streams = self.streams.load(Relaxed);
         let requests = self.requests.load(Relaxed).saturating_sub(streams);
-        let mut most_input = REQUEST_INPUT_BYTES * requests;
+        let receivers = if is_watcher {
+            requests
+        } else {
+            requests + streams
+        };
+        let mut most_input = REQUEST_INPUT_BYTES * receivers;
         match state.phase {
             AccountPhase::Closed => return usage,
             AccountPhase::Exempt => {}
@@ -250,14 +259,15 @@ impl MemoryAccount {
                 if let QuotaKey::Anonymous(_) = state.payer {
                     most_input += WINDOW_BYTES;
                 } else if !is_watcher {
-                    most_input += HEAD_BYTES + REQUEST_INPUT_BYTES * streams;
+                    most_input += HEAD_BYTES;
                 }
             }
         }
 
         usage[MemoryClass::Streams] = STREAM_BYTES * streams;
+        usage[MemoryClass::Streams] += in_steps(self.unsent_events.load(Relaxed));
         usage[MemoryClass::Requests] = REQUEST_BYTES * requests;
-        usage[MemoryClass::Requests] += in_steps(self.unsent.load(Relaxed));
+        usage[MemoryClass::Requests] += in_steps(self.unsent_responses.load(Relaxed));
         let class_of_input = match (requests, streams) {
             (1.., _) => MemoryClass::Requests,
             (0, 1..) => MemoryClass::Streams,
@@ -283,9 +293,12 @@ fn in_steps(bytes: usize) -> usize {
 }
 
 impl OpenGuard {
-    /// Counts `bytes` of a response on the same connection as unsent.
+    /// Counts `bytes` of this request's response, or of this stream, as unsent.
     pub fn unsent(&self, bytes: usize) -> Self {
-        self.account.open(OpenKind::Unsent(bytes))
+        self.account.open(match self.kind {
+            OpenKind::Stream | OpenKind::UnsentEvent(_) => OpenKind::UnsentEvent(bytes),
+            OpenKind::Request | OpenKind::UnsentResponse(_) => OpenKind::UnsentResponse(bytes),
+        })
     }
 }
 

@@ -164,6 +164,9 @@ impl ReservedBytes {
         }
         let before = Usage::of(class, self.for_caller);
         ledger.replace(&self.caller, before, Usage::of(class, for_caller));
+        if ledger.has_too_many_strangers() {
+            budget.shortage.notify_one();
+        }
 
         state.reserved = reserved;
         if self.purpose != Purpose::Work {

@@ -5,7 +5,7 @@
 //!
 //! 1. Connections and streams share seven eighths of the memory.
 //! 2. Requests share what these leave.
-//! 3. Unauthenticated callers together get what is left then, up to half of the memory.
+//! 3. Unauthenticated callers together get what is left then.
 
 use std::{
     collections::HashMap,
@@ -122,7 +122,12 @@ impl Ledger {
             MemoryClass::Connections => long_lived.saturating_sub(own[MemoryClass::Streams]),
             // The rest is for further connections of the same user.
             MemoryClass::Streams => share(long_lived, own[MemoryClass::Connections]),
-            MemoryClass::Requests => share(self.capacity, self.authenticated.sum() - own[class]),
+            MemoryClass::Requests => {
+                // Others may hold memory that cannot be shed. Addresses are too many for a minimum.
+                let is_user = matches!(caller, QuotaKey::User(_));
+                let minimum = if is_user { self.capacity / 32 } else { 0 };
+                share(self.capacity, self.authenticated.sum() - own[class]).max(minimum)
+            }
         }
     }
 
@@ -137,13 +142,19 @@ impl Ledger {
 
     fn unauthenticated_capacity(&self) -> usize {
         let free = self.capacity.saturating_sub(self.authenticated.sum());
-        free.clamp(self.capacity / 8, self.capacity / 2)
+        free.max(self.capacity / 8)
     }
 
     /// What all unauthenticated callers hold, and the level above which they are shed.
     pub(super) fn unauthenticated_level(&self) -> (usize, usize) {
         let limit = share(self.unauthenticated_capacity(), 0);
         (self.unauthenticated.sum(), limit)
+    }
+
+    /// Whether they are above that level.
+    pub(super) fn has_too_many_strangers(&self) -> bool {
+        let (held, limit) = self.unauthenticated_level();
+        held > limit
     }
 
     /// What counts against the limit of `caller` for connections, streams and short messages, and
@@ -232,7 +243,14 @@ mod tests {
 
         fill(&mut ledger, &user("bob"), Requests);
         assert_eq!(ledger.limit(&user("ann"), Connections), 336);
-        assert_eq!(ledger.unauthenticated_level(), (192, 96));
+        assert_eq!(ledger.unauthenticated_level(), (384, 96));
+    }
+
+    #[test]
+    fn a_user_above_its_limit_leaves_the_others_a_minimum() {
+        let mut ledger = Ledger::new(512);
+        ledger.replace(&user("ann"), Usage::default(), Usage::of(Requests, 600));
+        assert_eq!(ledger.limit(&user("bob"), Requests), 16);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use std::{cmp::Reverse, collections::HashMap, sync::Arc, time::Duration};
 
-use roster_model::CloseReason;
+use roster_model::{CloseReason, Millis, Tick};
 use strum::VariantArray;
 
 use super::{Connection, Connections, ledger::MemoryClass};
@@ -13,18 +13,50 @@ use crate::{Level, QuotaKey, metrics::names};
 
 /// The pause between two rounds, in which closed connections free their memory.
 const PAUSE: Duration = Duration::from_millis(20);
+const WARNING_PAUSE_MILLIS: Millis = 60_000;
 
 impl Connections {
     /// Sheds connections and requests whenever a caller exceeds a limit. Never completes.
     pub async fn shed_load(self: Arc<Self>) {
+        let mut quiet_until = Tick::default();
         loop {
             self.budget.shortage.notified().await;
+            let now = self.runtime().clock().tick();
+            if now >= quiet_until && self.warn_of_shortage() {
+                quiet_until = now + WARNING_PAUSE_MILLIS;
+            }
+
             self.shed_unauthenticated();
             for &class in MemoryClass::VARIANTS {
                 self.shed_largest_holder(class);
             }
             tokio::time::sleep(PAUSE).await;
         }
+    }
+
+    /// Logs who is closest to its limit, because a burst may be over when an operator looks.
+    /// Returns false if nobody is close.
+    fn warn_of_shortage(&self) -> bool {
+        let levels = MemoryClass::VARIANTS
+            .iter()
+            .map(|&class| self.memory_level(class));
+        let levels = levels.chain([self.unauthenticated_level()]).flatten();
+        let near = levels.filter(|level| excess(level.used, level.limit) > 0);
+        let Some(Level {
+            holder,
+            used,
+            limit,
+        }) = near.max_by_key(|level| level.used)
+        else {
+            return false;
+        };
+        tracing::warn!(
+            ?holder,
+            used,
+            limit,
+            "a caller has reached its share of max_inflight_bytes"
+        );
+        true
     }
 
     fn shed_unauthenticated(&self) {

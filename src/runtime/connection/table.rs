@@ -866,6 +866,9 @@ impl Connections {
                 clients.extend(connection.attributes());
             }
         }
+        if by_user.keys().flatten().count() >= SuspicionDetector::MANY_USERS {
+            return BTreeSet::new();
+        }
         by_user.retain(|_, clients| {
             let is_like_first = |other: &Attributes| {
                 !other.host.is_empty()

@@ -75,10 +75,15 @@ pub struct Flood {
 impl Flood {
     /// Connects to a port of this machine.
     pub async fn connect(port: u16) -> Self {
+        Self::with_window(port, 0).await
+    }
+
+    /// The same, where the node may send `bytes` of each response.
+    pub async fn with_window(port: u16, bytes: u32) -> Self {
         let socket = TcpStream::connect(("127.0.0.1", port)).await;
         let socket = TokioIo::new(socket.expect("the node accepts"));
         let mut builder = Builder::new(TokioExecutor::new());
-        let handshake = builder.initial_stream_window_size(0).handshake(socket);
+        let handshake = builder.initial_stream_window_size(bytes).handshake(socket);
         let (sender, connection) = handshake.await.expect("it needs no answer");
         Self {
             sender,

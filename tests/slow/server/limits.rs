@@ -42,7 +42,7 @@ impl Scene {
             "--admin-password",
             PASSWORD,
             "--write-timeout",
-            "30s",
+            "20s",
         ];
         let cluster = Cluster::launch(&[flags; 3]);
         for node in &cluster.nodes {

@@ -124,7 +124,7 @@ tests:
     - exp_labels: {severity: warning, job: roster, instance: a}
       exp_annotations:
         summary: a has been rejecting or disconnecting a caller for 10 min
-        description: The caller holds more than its share of max_inflight_bytes. roster doctor names it.
+        description: The caller holds more than its share of max_inflight_bytes. The log of the node names it.
 
 # One node has found that its data differs.
 - interval: 1m

@@ -605,16 +605,14 @@ impl UnaryService {
     }
 }
 
-/// Charges a connection to the sender of a request on it, once it is set up.
+/// Charges a connection to the sender of a request on it.
 ///
 /// The connections of SDKs with permissions are what a node is sized for, and may need much more
 /// than `max_inflight_bytes`. So they are exempt.
 fn charge_connection(connection: &Connection, principal: &Principal) {
-    if connection.is_registered() {
-        let memory = connection.memory();
-        memory.exempt_if(|| principal.may_any(Action::Read) || principal.may_any(Action::Write));
-        memory.charge_to(&principal.quota_key());
-    }
+    let memory = connection.memory();
+    memory.exempt_if(|| principal.may_any(Action::Read) || principal.may_any(Action::Write));
+    memory.charge_to(&principal.quota_key());
 }
 
 /// Replaces the reservation for a message that has `arrived` with one that also covers its decoded

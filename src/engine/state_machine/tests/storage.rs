@@ -690,12 +690,16 @@ fn repairs_use_a_bounded_reserve_and_leave_it_when_there_is_room() {
     let mut scene = Scene::new(TOTAL);
     let long = "x".repeat(1_000);
     scene.accept(publish(config(TENANT, 1, &long)));
-    scene.accept(publish(config(TENANT, 1, "short")));
+    // The version to go back to is the oldest of a full history.
+    for version in 0..limits::FORMER_CONFIGS {
+        scene.accept(publish(config(TENANT, 1, &version.to_string())));
+    }
     scene.quotas.storage = "shop=1".parse().unwrap();
 
     scene.refuse(publish(config(TENANT, 1, &"y".repeat(1_000))));
     scene.accept(publish(config(TENANT, 1, &long)));
-    // The config can still be changed afterwards.
+    // The config can still be changed afterwards, but not grow.
+    scene.refuse(publish(config(TENANT, 1, &"z".repeat(2_000))));
     scene.accept(publish(config(TENANT, 1, "fixed")));
 
     let disable = Amendment {
@@ -703,9 +707,14 @@ fn repairs_use_a_bounded_reserve_and_leave_it_when_there_is_room() {
         ..Amendment::default()
     };
     scene.refuse(amend([1], &labelling("only metadata")));
+    let with_much_metadata = Amendment {
+        enabled: Amended::Set(false),
+        ..labelling(&"x".repeat(3_000))
+    };
+    scene.refuse(amend([1], &with_much_metadata));
     let (disabled, refusal) = scene.fill(|port| amend([port], &disable));
     assert!(
-        disabled > 50 && refusal.to_string().contains("storage_quota"),
+        disabled > 50 && refusal.to_string().contains("rollbacks"),
         "{disabled}: {refusal}"
     );
     scene.accept(drain("other", address("10.0.0.1", 1)));
