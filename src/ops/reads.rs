@@ -12,9 +12,9 @@ use roster_engine::{
     registry::{Selection, Service, ServiceView, StateHash, Views},
     serving::ServingPolicy,
 };
-use roster_model::{ClientId, Namespace, ServiceKey, Switches};
+use roster_model::{ClientId, Config, Namespace, ServiceKey, Switches};
 use roster_runtime::Runtime;
-use roster_wire::EncodedList;
+use roster_wire::{Compression, ContentForm, EncodedContent, EncodedList};
 
 use crate::Ops;
 
@@ -73,6 +73,13 @@ impl Ops {
     /// The cluster-wide settings that operators change at run time, which Nacos calls switches.
     pub fn switches(&self) -> Arc<Switches> {
         self.unchecked().switches()
+    }
+
+    /// The content of a config that the caller has read, from the cache if possible.
+    pub fn content(&self, config: &Config, form: ContentForm) -> EncodedContent {
+        let runtime = self.connections.runtime();
+        let views = runtime.reader().views();
+        views.content(runtime.clock().tick(), config, form, Compression::None)
     }
 
     /// The number of origins.

@@ -17,6 +17,8 @@ pub(super) struct CountedBody {
     body: Body,
     request: Option<OpenGuard>,
     stream: Option<OpenGuard>,
+    /// So many of its bytes are counted in a cache instead.
+    shared_bytes: usize,
 }
 
 /// The data of a frame, with the guard that counts it.
@@ -32,6 +34,7 @@ impl CountedBody {
             body,
             request: None,
             stream: None,
+            shared_bytes: 0,
         }
     }
 
@@ -40,6 +43,14 @@ impl CountedBody {
         Self {
             request: Some(request),
             ..Self::free(body)
+        }
+    }
+
+    /// The same, without counting the `shared_bytes`.
+    pub(super) fn sharing(self, shared_bytes: usize) -> Self {
+        Self {
+            shared_bytes,
+            ..self
         }
     }
 
@@ -61,9 +72,16 @@ impl HttpBody for CountedBody {
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<CountedData>, axum::Error>>> {
         let frame = ready!(Pin::new(&mut self.body).poll_frame(context)?);
+        let frame_bytes = frame
+            .as_ref()
+            .and_then(Frame::data_ref)
+            .map_or(0, Bytes::len);
+        let shared = self.shared_bytes.min(frame_bytes);
+        self.shared_bytes -= shared;
+
         let guard = self.stream.as_ref().or(self.request.as_ref());
-        let count = |data: Bytes| CountedData {
-            _unsent: guard.map(|guard| guard.unsent(data.len())),
+        let count = |data| CountedData {
+            _unsent: guard.map(|guard| guard.unsent(frame_bytes - shared)),
             data,
         };
         Poll::Ready(frame.map(|frame| Ok(frame.map_data(count))))

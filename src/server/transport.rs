@@ -35,7 +35,7 @@ use roster_model::{CloseReason, Sdk, Tick, limits};
 use roster_runtime::{
     QuotaKey,
     admission::Admission,
-    connection::{BudgetError, Connection, Connections, Reservation},
+    connection::{BudgetError, Connection, Connections, Reservation, SharedBytes},
 };
 use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
@@ -286,7 +286,8 @@ impl App {
             }
 
             Ok(if is_call || !is_stream(&response, is_grpc) {
-                response.map(|body| CountedBody::response(body, open))
+                let shared_bytes = SharedBytes::of(&response);
+                response.map(|body| CountedBody::response(body, open).sharing(shared_bytes))
             } else if is_first_push_stream {
                 // It is a part of the connection.
                 response.map(CountedBody::free)
@@ -430,7 +431,7 @@ impl App {
                 Some(quota_key) => quota_key.clone(),
                 None => QuotaKey::Anonymous(from.0.into()),
             },
-            length as usize,
+            (length as usize).saturating_sub(SharedBytes::of(&response)),
         );
 
         match reserved {

@@ -1,14 +1,17 @@
 //! The requests, responses and change notifications of the Nacos config module.
 
+use std::sync::Arc;
+
+use bytes::Bytes;
 use compact_str::CompactString;
 use roster_model::{
-    Audience, ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation,
-    Precondition,
+    Audience, ChangedBy, Config, ConfigAttributes, ConfigContent, ConfigFormat, ConfigKey,
+    ConfigOperation, Precondition,
 };
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Body, RequestError, RequestType,
+    Body, BodyParts, CompressedJson, RequestError, RequestType,
     json::{self, Object},
     push::Headers,
     response,
@@ -228,15 +231,49 @@ fn absent() -> RequestError {
     RequestError::for_caller(300, "config data not exist")
 }
 
-/// The response to a config query, or the error "config data not exist" for `None`.
-pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
+/// How a response has the content of a config.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum ContentForm {
+    /// The text itself.
+    Plain,
+    /// A JSON string, with its quotes.
+    Json,
+}
+
+impl ContentForm {
+    /// Decompresses and encodes a content.
+    pub fn encode(self, content: &ConfigContent) -> Vec<u8> {
+        let text = content.text();
+        match self {
+            Self::Plain => text.into_bytes(),
+            Self::Json => serde_json::to_vec(&text).expect("any text is valid"),
+        }
+    }
+}
+
+/// The content of a config in a [`ContentForm`].
+#[derive(Clone, Debug, Default)]
+pub struct EncodedContent {
+    /// Shared with all who read the same version.
+    pub bytes: Bytes,
+    /// The same for gzip, once several readers have asked for it.
+    pub compressed: Option<Arc<CompressedJson>>,
+    /// Whether a cache counts its memory for as long as anybody uses it.
+    pub is_counted: bool,
+}
+
+/// The response to a config query, or the error "config data not exist" for `None`. `encode` returns
+/// the content as [`ContentForm::Json`].
+pub fn config(
+    config: Option<&Config>,
+    encode: impl FnOnce(&Config) -> EncodedContent,
+) -> Result<BodyParts, RequestError> {
     #[derive(Serialize)]
     #[serde(rename_all = "camelCase")]
     struct ConfigQueryBody<'a> {
         result_code: u16,
         error_code: u16,
         success: bool,
-        content: &'a str,
         md5: &'a str,
         content_type: &'a str,
         last_modified: u64,
@@ -253,18 +290,18 @@ pub fn config(config: Option<&Config>) -> Result<Body, RequestError> {
         _ => None,
     };
 
-    Ok(response::json(&ConfigQueryBody {
+    let members = ConfigQueryBody {
         result_code: 200,
         error_code: 0,
         success: true,
-        content: &config.content.text(),
         md5: &config.md5,
         content_type: config.attributes.format.name(),
         last_modified: config.changed.at,
         beta: matches!(config.audience, Audience::Beta(_)),
         tag,
         encrypted_data_key: config.attributes.data_key.as_deref().unwrap_or_default(),
-    }))
+    };
+    Ok(BodyParts::with_content(&members, encode(config)))
 }
 
 #[derive(Serialize)]

@@ -7,10 +7,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::encoding::{WireType, encode_key, encode_varint, encoded_len_varint};
+use serde::Serialize;
 
 use crate::{
-    Body, CompressedList, Compression, EncodedList,
+    Body, CompressedJson, Compression, EncodedContent, EncodedList,
     proto::{Metadata, Payload, google::protobuf::Any},
+    response::json,
 };
 
 /// Wraps a JSON body in the protobuf message of the Nacos gRPC protocol. `kind` is its class name,
@@ -59,13 +61,15 @@ const METADATA_TYPE: u32 = 3;
 const METADATA_CLIENT_IP: u32 = 8;
 const ANY_VALUE: u32 = 2;
 
-/// The JSON of a message from the server, in three parts. If it has an instance list, that is the
-/// middle part, which all clients share without a copy.
+/// The JSON of a message from the server, in three parts. If it has an instance list or the content
+/// of a config, that is the middle part, which all clients share without a copy.
 #[derive(Debug, Default)]
 pub struct BodyParts {
     head: Bytes,
-    hosts: Bytes,
-    compressed: Option<Arc<CompressedList>>,
+    middle: Bytes,
+    /// Whether a cache has counted the memory of the middle part, for as long as anybody uses it.
+    is_counted: bool,
+    compressed: Option<Arc<CompressedJson>>,
     tail: &'static [u8],
 }
 
@@ -78,30 +82,62 @@ impl From<Body> for BodyParts {
     }
 }
 
+impl From<EncodedContent> for BodyParts {
+    fn from(content: EncodedContent) -> Self {
+        Self {
+            middle: content.bytes,
+            is_counted: content.is_counted,
+            compressed: content.compressed,
+            ..Self::default()
+        }
+    }
+}
+
 impl BodyParts {
     /// The JSON that consists of `head`, the hosts of `list`, and `tail`.
     pub(crate) fn around(head: Vec<u8>, list: &EncodedList, tail: &'static [u8]) -> Self {
         Self {
             head: head.into(),
-            hosts: list.hosts.clone(),
+            middle: list.hosts.clone(),
+            is_counted: false,
             compressed: list.compressed.clone(),
             tail,
         }
     }
 
+    /// The JSON object `members`, with the JSON string `content` as its last member.
+    pub fn with_content(members: &impl Serialize, content: EncodedContent) -> Self {
+        let object = json(members);
+        let without_brace = &object[..object.len() - 1];
+        Self {
+            head: [without_brace, br#","content":"#].concat().into(),
+            tail: b"}",
+            ..content.into()
+        }
+    }
+
+    /// The bytes that a cache has counted already. They cost the client no memory of its own.
+    pub fn counted_bytes(&self) -> usize {
+        if self.is_counted {
+            self.middle.len()
+        } else {
+            0
+        }
+    }
+
     /// The length of the JSON without compression, which is what all size limits count.
     pub fn plain_bytes(&self) -> usize {
-        self.head.len() + self.hosts.len() + self.tail.len()
+        self.head.len() + self.middle.len() + self.tail.len()
     }
 
     /// The whole JSON in one buffer.
     pub fn concat(&self) -> Vec<u8> {
-        [&self.head, &self.hosts, self.tail].concat()
+        [&self.head, &self.middle, self.tail].concat()
     }
 
     /// The three parts of the JSON in their order, without compression and without a copy.
     pub fn into_plain(self) -> [Bytes; 3] {
-        [self.head, self.hosts, Bytes::from_static(self.tail)]
+        [self.head, self.middle, Bytes::from_static(self.tail)]
     }
 }
 
@@ -120,8 +156,8 @@ pub fn write_message(
     compression: Compression,
 ) -> Option<[Bytes; 2]> {
     // Use the compressed list if the client accepts it, and it saves enough.
-    let mut compressed: Option<&CompressedList> = None;
-    let mut list = &body.hosts;
+    let mut compressed: Option<&CompressedJson> = None;
+    let mut list = &body.middle;
     if compression == Compression::Gzip
         && let Some(candidate) = body.compressed.as_deref()
         && candidate.blocks().len() + MIN_SAVED_BYTES <= candidate.plain().len()
@@ -218,10 +254,11 @@ mod tests {
                 .flat_map(|number| number.pow(3).to_string().into_bytes())
                 .take(length)
                 .collect();
-            let compressed = Some(Arc::new(CompressedList::new(&hosts, None)));
+            let compressed = Some(Arc::new(CompressedJson::new(&hosts, None)));
             let body = BodyParts {
                 head: Bytes::from_static(b"{"),
-                hosts,
+                middle: hosts,
+                is_counted: false,
                 compressed,
                 tail: b"}",
             };

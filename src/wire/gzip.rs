@@ -1,4 +1,5 @@
-//! Compresses an instance list once for all clients, although each of their messages is different.
+//! Compresses an instance list, or the content of a config, once for all clients, although each of
+//! their messages is different.
 //!
 //! A push has its own id and timestamp before the list, so the gzip of one message is of no use for
 //! the next. But DEFLATE (RFC 1951) is a sequence of blocks, and a block may be stored without
@@ -49,9 +50,9 @@ const SEGMENT_BYTES: usize = 128 * 1024;
 /// system.
 const GZIP_HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 
-/// An instance list as DEFLATE blocks, which can stand in the middle of any gzip member.
+/// A shared part of messages as DEFLATE blocks, which can stand in the middle of any gzip member.
 #[derive(Debug)]
-pub struct CompressedList {
+pub struct CompressedJson {
     plain: Bytes,
     /// The blocks of all segments. None of them is marked as the final block.
     blocks: Bytes,
@@ -68,7 +69,7 @@ struct SegmentLengths {
     compressed: usize,
 }
 
-impl CompressedList {
+impl CompressedJson {
     /// Whether a list is long enough to be compressed.
     pub fn pays_for(plain: &[u8]) -> bool {
         plain.len() >= MIN_LIST_BYTES
@@ -117,6 +118,12 @@ impl CompressedList {
             segments,
             checksum: crc32fast::hash(plain),
         }
+    }
+
+    /// The same, with equal `blocks` that have another owner.
+    pub fn with_blocks(self, blocks: Bytes) -> Self {
+        debug_assert_eq!(blocks, self.blocks);
+        Self { blocks, ..self }
     }
 
     /// Whether the next version of the list may be able to copy parts of this one. A list of one
@@ -283,7 +290,7 @@ mod tests {
     }
 
     /// Decodes exactly one gzip member, which checks its CRC-32 and its length.
-    fn unzipped(list: &CompressedList, head: &[u8], tail: &[u8]) -> Vec<u8> {
+    fn unzipped(list: &CompressedJson, head: &[u8], tail: &[u8]) -> Vec<u8> {
         let (before, after) = list.surround(head, tail);
         let member = [&before[..], list.blocks(), &after].concat();
         let mut decoder = GzDecoder::new(member.as_slice());
@@ -323,7 +330,7 @@ mod tests {
     #[test]
     fn any_head_fits_before_the_shared_blocks() {
         let plain = Bytes::from(hosts(50, 0));
-        let list = CompressedList::new(&plain, None);
+        let list = CompressedJson::new(&plain, None);
         assert!(list.blocks().len() < plain.len() / 7);
         for length in [0, 1, 65_535, 65_536, 200_000] {
             let head = vec![b'h'; length];
@@ -347,7 +354,7 @@ mod tests {
     fn metadata_that_hardly_shrinks_arrives_whole_at_any_length() {
         let text = noise(SEGMENT_BYTES, 6);
         for length in (56_000..64_000).chain(114_000..122_000).step_by(1_000) {
-            let list = CompressedList::new(&text.slice(..length), None);
+            let list = CompressedJson::new(&text.slice(..length), None);
             assert!(
                 list.blocks().len() < length && unzipped(&list, b"", b"") == text[..length],
                 "{length}"
@@ -364,7 +371,7 @@ mod tests {
             ]
             .concat(),
         );
-        let list = CompressedList::new(&plain, None);
+        let list = CompressedJson::new(&plain, None);
         assert!(
             list.segments[0].compressed > SEGMENT_BYTES
                 && list.segments[1].compressed < SEGMENT_BYTES / 7
@@ -375,7 +382,7 @@ mod tests {
     #[test]
     fn a_change_of_one_instance_keeps_all_other_segments() {
         let mut plain = hosts(3_000, 0);
-        let list = CompressedList::new(&plain.clone().into(), None);
+        let list = CompressedJson::new(&plain.clone().into(), None);
         plain.splice(700_000..700_000, hosts(1, 7));
         let (front, back) = list.unchanged_segments(&plain);
         assert!(list.segments.len() > 10);
@@ -397,12 +404,12 @@ mod tests {
             ),
         ) {
             let mut plain = hosts(700, 0);
-            let mut list = CompressedList::new(&plain.clone().into(), None);
+            let mut list = CompressedJson::new(&plain.clone().into(), None);
             for (position, removed, inserted) in edits {
                 let start = position.index(plain.len() + 1);
                 let end = plain.len().min(start + removed);
                 plain.splice(start..end, hosts(inserted, start as u64));
-                list = CompressedList::new(&plain.clone().into(), Some(&list));
+                list = CompressedJson::new(&plain.clone().into(), Some(&list));
                 prop_assert!(unzipped(&list, b"", b"") == plain);
                 let is_short = |segment: &&SegmentLengths| segment.plain < SEGMENT_BYTES / 3;
                 let short_segments = list.segments.iter().filter(is_short).count();

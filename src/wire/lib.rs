@@ -42,11 +42,14 @@ mod setup;
 mod udp;
 
 pub use beat::{FullBeat, decode_beat};
-pub use config::{ConfigRequest, ListenContext, changed_configs, config, notify_listener};
+pub use config::{
+    ConfigRequest, ContentForm, EncodedContent, ListenContext, changed_configs, config,
+    notify_listener,
+};
 pub use envelope::BodyParts;
 pub use error::{RequestError, ResponseShape};
 pub use fuzzy_watch::{FuzzyWatchParams, FuzzyWatchRequest, notify_name_changed, notify_names};
-pub use gzip::{CompressedList, Compression};
+pub use gzip::{CompressedJson, Compression};
 pub use instance::decode_listed_instance;
 pub use json_size::JsonSize;
 pub use push::{ack, client_detection, connect_reset, notify_subscriber, setup_ack};

@@ -10,7 +10,7 @@ use compact_str::CompactString;
 use roster_model::{Instance, Millis, ServiceKey};
 use serde::{Serialize, Serializer};
 
-use crate::{BodyParts, CompressedList, MetadataJson};
+use crate::{BodyParts, CompressedJson, MetadataJson};
 
 /// The instances of a service, encoded for readers.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub struct EncodedList {
     pub hosts: Bytes,
     /// The same hosts for gzip. `None` if they are short, or no reader that accepts gzip has asked
     /// for them.
-    pub compressed: Option<Arc<CompressedList>>,
+    pub compressed: Option<Arc<CompressedJson>>,
     /// How many hosts are in it.
     pub count: usize,
     /// `lastRefTime`: clients ignore a list whose stamp is not greater than that of the one they

@@ -103,6 +103,58 @@ async fn unread_responses_count_until_further_requests_are_rejected() {
 }
 
 #[tokio::test]
+async fn slow_readers_of_one_config_are_charged_for_it_once() {
+    let (node, _, tenant) = start().await;
+    let content = "key=\"value\"\n".repeat(80_000);
+    let config = json!({"dataId": "large", "group": "g", "content": content});
+    assert_eq!(
+        post_json(&node, "/roster/v1/configs/content", &tenant, &config).await,
+        200
+    );
+
+    // The copies of each path would take 14 MiB.
+    let mut unread = Vec::new();
+    let paths = [
+        "v1/cs/configs?group=g",
+        "v2/cs/config?group=g",
+        "v3/client/cs/config?groupName=g",
+    ];
+    for path in paths {
+        let target = format!("/nacos/{path}&dataId=large");
+        let mut flood = Flood::of(node.http_port(), &OpenRequest::get(&target, &tenant), 15).await;
+        for _ in 0..15 {
+            let response = flood.next_response().await.expect("open");
+            assert_eq!(response.status(), 200, "{path}");
+            unread.push(response);
+        }
+        let text = read(&node, &target, &tenant).await;
+        assert!(
+            text == content || text.contains(&json!(content).to_string()),
+            "{path}"
+        );
+    }
+
+    let slow = Session::connect(&node).await;
+    let query = signed(
+        "ConfigQueryRequest",
+        &json!({"dataId": "large", "group": "g"}),
+        &tenant,
+    );
+    let _stuck = Vec::from_iter((0..15).map(|_| slow.client.start_call(&query, usize::MAX)));
+    let mut reader = Session::connect(&node).await;
+    for accepts_gzip in [false, true, true] {
+        reader.client.accepts_gzip = accepts_gzip;
+        let answer = reader.client.unary(query.clone()).await.expect("answered");
+        assert!(
+            answer.body["content"] == content,
+            "{}",
+            answer.body["message"]
+        );
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn unread_watches_count_with_their_events() {
     let (node, _, tenant) = start().await;
     let session = Session::connect(&node).await;

@@ -9,7 +9,7 @@ use std::{hash::BuildHasher as _, ops::Range, sync::Arc};
 use bytes::Bytes;
 use foldhash::quality::FixedState;
 use roster_model::{Address, ClientId, ClusterFilter, Instance, Millis, ServiceKey};
-use roster_wire::{CompressedList, Compression, EncodedList, append_as_healthy, encode_host};
+use roster_wire::{CompressedJson, Compression, EncodedList, append_as_healthy, encode_host};
 use thiserror::Error;
 
 use crate::registry::{
@@ -23,7 +23,7 @@ pub struct EncodedHosts {
     /// A JSON array.
     pub hosts: Bytes,
     /// The same for gzip. `None` if it is short, or no reader that accepts gzip has asked for it.
-    pub compressed: Option<Arc<CompressedList>>,
+    pub compressed: Option<Arc<CompressedJson>>,
     /// How many hosts are in it.
     pub count: usize,
     /// Whether protection made all of them look healthy.
@@ -48,7 +48,7 @@ impl EncodedHosts {
     pub(super) fn lacks(&self, compression: Compression) -> bool {
         compression == Compression::Gzip
             && self.compressed.is_none()
-            && CompressedList::pays_for(&self.hosts)
+            && CompressedJson::pays_for(&self.hosts)
     }
 
     /// Adds the timestamp (`lastRefTime`) and the cache time (`cacheMillis`) that a client gets

@@ -1,109 +1,25 @@
 //! The cache of encoded instance lists.
 //!
-//! Each service has its own entry, with a lock that the node never takes. All entries share a
-//! budget. When it is full, entries go in the order of their creation, but one that was read again
-//! gets a second chance.
+//! Each service has its own entry, with a lock that the node never takes. `cache.rs` keeps all
+//! entries within their budget.
 
-use std::{
-    collections::VecDeque,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-};
+use std::{collections::VecDeque, sync::Arc};
 
 use parking_lot::Mutex;
 use roster_model::{HybridTime, Tick, limits};
-use roster_wire::{CompressedList, Compression};
+use roster_wire::{CompressedJson, Compression};
 
 use crate::registry::{
     EncodedHosts, ListTooLongError, Selection, Service, ServiceView, Views,
+    cache::{Cached, Charge, Entry},
     encoded_service::EncodedService,
 };
 
-/// The budget of the cache, and the services that have an entry.
-#[derive(Debug)]
-pub(super) struct Encodings {
-    budget: usize,
-    /// The sum of all [`Charge`]s.
-    bytes: Arc<AtomicUsize>,
-    services: Mutex<VecDeque<Weak<Service>>>,
-}
+impl Cached for Service {
+    type Value = CacheEntry;
 
-impl Encodings {
-    pub(super) fn new(budget: usize) -> Self {
-        Self {
-            budget,
-            bytes: Arc::default(),
-            services: Mutex::default(),
-        }
-    }
-
-    /// The approximate memory that all cache entries use now.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes.load(Relaxed)
-    }
-
-    /// Removes the oldest cache entry. If `stays` returns true or a reader is using the entry,
-    /// moves it to the back of the queue instead.
-    fn sweep_one(&self, stays: impl FnOnce(&mut CacheEntry) -> bool) {
-        let Some(service) = self
-            .services
-            .lock()
-            .pop_front()
-            .and_then(|service| service.upgrade())
-        else {
-            return;
-        };
-        let is_removed = service
-            .cached
-            .try_lock()
-            .is_some_and(|mut entry| entry.take_if(|entry| !stays(entry)).is_some());
-        if !is_removed {
-            self.services.lock().push_back(Arc::downgrade(&service));
-        }
-    }
-
-    /// Removes cache entries until the rest fits the budget. An entry that was read again gets a
-    /// second chance.
-    fn evict(&self) {
-        if self.bytes() > self.budget {
-            let turns = 2 * self.services.lock().len();
-            for _ in (0..turns).take_while(|_| self.bytes() > self.budget) {
-                self.sweep_one(|entry| std::mem::take(&mut entry.is_read_again));
-            }
-        }
-    }
-
-    /// Frees the cache entries that nobody has read for `limits::ENCODING_IDLE_MILLIS`.
-    pub(super) fn expire(&self, now: Tick) {
-        let entries = self.services.lock().len();
-        for _ in 0..entries {
-            self.sweep_one(|entry| now.since(entry.last_read) < limits::ENCODING_IDLE_MILLIS);
-        }
-    }
-}
-
-/// The bytes that one cache entry adds to the total. Dropping the charge subtracts them.
-#[derive(Debug)]
-struct Charge {
-    sum: Arc<AtomicUsize>,
-    bytes: usize,
-}
-
-impl Charge {
-    /// Changes the charge to `bytes`, and adjusts the total of the cache by the difference.
-    fn set(&mut self, bytes: usize) {
-        self.sum.fetch_add(
-            bytes.wrapping_sub(std::mem::replace(&mut self.bytes, bytes)),
-            Relaxed,
-        );
-    }
-}
-
-impl Drop for Charge {
-    fn drop(&mut self) {
-        self.set(0);
+    fn slot(&self) -> &Mutex<Option<Box<Entry<CacheEntry>>>> {
+        &self.cached
     }
 }
 
@@ -119,26 +35,19 @@ pub(super) struct CacheEntry {
     /// The long list that was compressed last for each selection, the oldest first. It outlasts a
     /// change of the service, because the next list of that selection copies the parts that have
     /// not changed.
-    last_compressed: VecDeque<(Selection, Arc<CompressedList>)>,
-    last_read: Tick,
-    is_read_again: bool,
+    last_compressed: VecDeque<(Selection, Arc<CompressedJson>)>,
     charge: Charge,
 }
 
 impl CacheEntry {
-    /// An empty entry, whose memory counts against the budget of `cache`.
-    fn new(now: Tick, revision: HybridTime, cache: &Encodings) -> Self {
+    /// An empty entry, whose memory counts in `charge`.
+    fn new(revision: HybridTime, charge: Charge) -> Self {
         Self {
             revision,
             hosts: None,
             lists: VecDeque::new(),
             last_compressed: VecDeque::new(),
-            last_read: now,
-            is_read_again: false,
-            charge: Charge {
-                sum: cache.bytes.clone(),
-                bytes: 0,
-            },
+            charge,
         }
     }
 
@@ -198,7 +107,7 @@ impl CacheEntry {
             .iter()
             .position(|(known, _)| known == selection);
         let previous = place.and_then(|place| self.last_compressed.remove(place));
-        let compressed = Arc::new(CompressedList::new(
+        let compressed = Arc::new(CompressedJson::new(
             &list.hosts,
             previous.as_ref().map(|(_, list)| &**list),
         ));
@@ -302,7 +211,9 @@ impl Service {
         let Some(cached) = self.cached.try_lock() else {
             return false;
         };
-        let Some(entry) = &*cached else { return false };
+        let Some(Entry { value: entry, .. }) = cached.as_deref() else {
+            return false;
+        };
 
         match compression {
             Compression::None => entry.hosts.is_some(),
@@ -329,15 +240,8 @@ impl Views {
     ) -> Result<EncodedHosts, ListTooLongError> {
         let cache = &self.encodings;
         let mut cached = service.cached.lock();
-        let is_read_again = cached.is_some();
-        let entry = cached.get_or_insert_with(|| {
-            cache.services.lock().push_back(Arc::downgrade(service));
-            Box::new(CacheEntry::new(now, view.revision, cache))
-        });
-
-        // Idle entries expire, and eviction gives a second chance to those that were read again.
-        entry.last_read = now;
-        entry.is_read_again = is_read_again;
+        let new = || CacheEntry::new(view.revision, cache.charge(0));
+        let entry = &mut cache.read(now, service, &mut cached, new).value;
         if entry.revision != view.revision {
             entry.revision = view.revision;
             entry.lists.clear();
@@ -365,7 +269,7 @@ impl Views {
         // The entry has grown, so the cache may be above its budget.
         entry.fit(cache.budget);
         drop(cached);
-        cache.evict();
+        cache.evict(0);
         list
     }
 
@@ -374,7 +278,9 @@ impl Views {
     pub(super) fn assert_encoding_invariants(&self, service: &Service) {
         let view = service.view();
         let cached = service.cached.lock();
-        let Some(entry) = cached.as_ref() else { return };
+        let Some(Entry { value: entry, .. }) = cached.as_deref() else {
+            return;
+        };
         assert_eq!(entry.charge.bytes, entry.bytes(), "bytes are counted");
         if let Some(hosts) = entry
             .hosts

@@ -20,6 +20,7 @@
 //! - `trace.rs`: what happens, for the flight recorder.
 
 mod addresses;
+mod cache;
 mod callers;
 mod case_insensitive;
 mod change;
@@ -29,6 +30,7 @@ mod committed;
 mod config_listeners;
 mod copy;
 mod directory;
+mod encoded_configs;
 mod encoded_service;
 mod encodings;
 mod failover;
@@ -264,7 +266,7 @@ impl Registry {
             services: self.namespace_sizes.services.total(),
             distinct_instances: self.namespace_sizes.distinct_instances.total(),
             subscribers: self.namespace_sizes.subscribers.total(),
-            list_cache_bytes: self.views.encodings.bytes(),
+            list_cache_bytes: self.views.encodings.bytes() + self.views.contents.bytes(),
             ..self.size
         }
     }

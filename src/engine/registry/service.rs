@@ -23,9 +23,9 @@ use roster_model::{
 use roster_wire::Compression;
 
 use crate::registry::{
-    Client, ClientNo, MaintenanceMark, StateHash, addresses::Addresses, callers::CallerCount,
-    encodings::CacheEntry, failover::ServedSites, health_status::HashedStatus,
-    record::ServiceRecord,
+    Client, ClientNo, MaintenanceMark, StateHash, addresses::Addresses, cache::Entry,
+    callers::CallerCount, encodings::CacheEntry, failover::ServedSites,
+    health_status::HashedStatus, record::ServiceRecord,
 };
 
 /// Number of a service. The registry reuses it when the service is removed.
@@ -154,7 +154,7 @@ pub struct Service {
     pub(super) number: ServiceNo,
     view: Mutex<ServiceView>,
     /// Its encoded lists. Only readers take this lock.
-    pub(super) cached: Mutex<Option<Box<CacheEntry>>>,
+    pub(super) cached: Mutex<Option<Box<Entry<CacheEntry>>>>,
     /// Until when somebody may use a list that was read without a subscription, see
     /// [`Service::note_read`].
     read_until: AtomicU64,

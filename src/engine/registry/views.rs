@@ -14,13 +14,15 @@ use std::{
 use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock, RwLockWriteGuard};
 use roster_model::{
-    Address, Attributes, ClientId, HybridTime, Instance, Millis, NamePattern, Published,
+    Address, Attributes, ClientId, Config, HybridTime, Instance, Millis, NamePattern, Published,
     ServiceKey, Tick, WatchedName, limits,
 };
+use roster_wire::{Compression, ContentForm, EncodedContent};
 
 use crate::registry::{
-    Client, ListenerTable, Service, ServiceNo, ServiceView, StateHash, directory::Directory,
-    encodings::Encodings, history::ChangeHistory, hosts::Hosts, number_set::NumberSet,
+    Client, ListenerTable, Service, ServiceNo, ServiceView, StateHash, cache::Cache,
+    directory::Directory, encoded_configs::EncodedConfigs, history::ChangeHistory, hosts::Hosts,
+    number_set::NumberSet,
 };
 
 /// How many services or clients a scan reads at most before it releases the lock of the index.
@@ -30,7 +32,9 @@ pub(super) const SCAN_BATCH: usize = 1_000;
 #[derive(Debug)]
 pub struct Views {
     pub(super) index: RwLock<ViewIndex>,
-    pub(super) encodings: Encodings,
+    pub(super) encodings: Cache<Service>,
+    /// They have a budget of their own, so that slow readers of configs cannot evict lists.
+    pub(super) contents: EncodedConfigs,
     pub(super) history: Mutex<ChangeHistory>,
     pub(super) hosts: Mutex<Hosts>,
     /// Who listens to configs.
@@ -140,7 +144,8 @@ impl Views {
     pub(super) fn new(budget: usize) -> Self {
         Self {
             index: RwLock::default(),
-            encodings: Encodings::new(budget),
+            encodings: Cache::new(budget),
+            contents: EncodedConfigs::new(budget / 2),
             history: Mutex::default(),
             hosts: Mutex::default(),
             listeners: Arc::default(),
@@ -455,10 +460,23 @@ impl Views {
             .collect()
     }
 
-    /// Frees the cached encoded lists of services that nobody has read for
+    /// The content of a committed config in a form, from the cache if possible. With
+    /// [`Compression::Gzip`] it may be compressed too. Never call this under the node's lock.
+    pub fn content(
+        &self,
+        now: Tick,
+        config: &Config,
+        form: ContentForm,
+        compression: Compression,
+    ) -> EncodedContent {
+        self.contents.get(now, config, form, compression)
+    }
+
+    /// Frees the encoded lists and configs that nobody has read for
     /// `limits::ENCODING_IDLE_MILLIS`. Call it periodically.
     pub fn forget_unread(&self, now: Tick) {
         self.encodings.expire(now);
+        self.contents.expire(now);
     }
 
     /// Panics unless the index has exactly `services` services, each found by name and by number.

@@ -303,6 +303,25 @@ impl Reservation {
     }
 }
 
+/// An extension of a response: so many of its bytes are shared with other clients, and counted in
+/// a cache.
+#[derive(Clone, Copy, Debug)]
+pub struct SharedBytes(usize);
+
+impl SharedBytes {
+    /// Records the shared `bytes` of a response.
+    pub fn mark<B>(response: &mut Response<B>, bytes: usize) {
+        if bytes > 0 {
+            response.extensions_mut().insert(Self(bytes));
+        }
+    }
+
+    /// The shared bytes of a response.
+    pub fn of<B>(response: &Response<B>) -> usize {
+        response.extensions().get().map_or(0, |Self(bytes)| *bytes)
+    }
+}
+
 /// A response body with its reservation.
 struct ReservedBody {
     body: Body,

@@ -39,7 +39,7 @@ use std::{
 pub use account::{MemoryAccount, OpenGuard};
 use activity::ClientActivity;
 use budget::Purpose;
-pub use budget::{BudgetError, RequestMemory, Reservation};
+pub use budget::{BudgetError, RequestMemory, Reservation, SharedBytes};
 use compact_str::CompactString;
 use hyper::http::uri::Authority;
 pub use idle_ejector::Liveness;

@@ -85,7 +85,7 @@ metrics! {
     pub(crate) CONFIG_BYTES: Gauge "roster_config_bytes" [];
     /// Pairs of a client and a config that it listens to.
     pub(crate) LISTENERS: Gauge "roster_config_listeners" [];
-    /// Size of the cache for encoded instance lists, in bytes.
+    /// Size of the cache for encoded instance lists and configs, in bytes.
     pub(crate) LIST_CACHE_BYTES: Gauge "roster_list_cache_bytes" [];
     /// Services whose instance list is larger than half of the message limit of a subscriber.
     pub(crate) LARGE_LISTS: Gauge "roster_large_lists" [];

@@ -10,7 +10,9 @@ use roster_model::{
 };
 use roster_runtime::connection::Connection;
 use roster_wire as wire;
-use roster_wire::{Body, ConfigRequest, ListenContext, RequestError};
+use roster_wire::{
+    Body, BodyParts, Compression, ConfigRequest, ContentForm, ListenContext, RequestError,
+};
 
 use crate::nacos::grpc::request::{UnaryService, write};
 
@@ -22,9 +24,12 @@ impl UnaryService {
         request: ConfigRequest,
         connection: &Connection,
         principal: &Principal,
-    ) -> Result<Body, RequestError> {
-        match request {
-            ConfigRequest::Query { key, tag } => self.query_config(&key, &tag, connection).await,
+        compression: Compression,
+    ) -> Result<BodyParts, RequestError> {
+        let body = match request {
+            ConfigRequest::Query { key, tag } => {
+                return self.query_config(&key, &tag, connection, compression).await;
+            }
             ConfigRequest::Change(operation) => self.change(principal, operation).await,
             ConfigRequest::Listen(configs) => self.listen(configs, connection, principal).await,
             ConfigRequest::Unlisten(configs) => {
@@ -37,7 +42,8 @@ impl UnaryService {
                 }
                 Ok(wire::changed_configs(std::iter::empty()))
             }
-        }
+        };
+        body.map(Into::into)
     }
 
     /// Answers with the config, or the gray release of it, that this client gets.
@@ -46,7 +52,8 @@ impl UnaryService {
         key: &ConfigKey,
         tag: &str,
         connection: &Connection,
-    ) -> Result<Body, RequestError> {
+        compression: Compression,
+    ) -> Result<BodyParts, RequestError> {
         let committed = self
             .read_when_ready(|runtime| runtime.reader().committed_configs())
             .await
@@ -61,7 +68,11 @@ impl UnaryService {
                 .listeners()
                 .record_read(connection.id(), key, md5);
         }
-        wire::config(config.as_ref())
+        let runtime = self.connections.runtime();
+        wire::config(config.as_ref(), |config| {
+            let (views, now) = (runtime.reader().views(), runtime.clock().tick());
+            views.content(now, config, ContentForm::Json, compression)
+        })
     }
 
     /// Proposes publishing or removing a config to Raft. The change records the authenticated user,

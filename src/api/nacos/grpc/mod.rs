@@ -23,7 +23,7 @@ use roster_auth::Authorizer;
 use roster_model::limits;
 use roster_net::grpc::bi_request_stream_server::BiRequestStreamServer;
 use roster_ops::Ops;
-use roster_runtime::connection::{Connection, Outbound, OutboundBody};
+use roster_runtime::connection::{Connection, Outbound, OutboundBody, SharedBytes};
 use tonic::codec::CompressionEncoding;
 use tower::Service;
 
@@ -99,6 +99,7 @@ impl NacosGrpc {
         let mut response = answer.reservation.hold(response);
         // Tell the transport who the caller is, so that the connection's load is charged to them.
         response.extensions_mut().insert(answer.quota_key);
+        SharedBytes::mark(&mut response, answer.body.counted_bytes());
         response
     }
 }

@@ -142,7 +142,9 @@ impl UnaryService {
 
         // The response takes memory until the client has read it.
         let mut reservation = Reservation::default();
-        let bytes = answer.as_ref().map_or(0, BodyParts::plain_bytes);
+        let bytes = answer
+            .as_ref()
+            .map_or(0, |body| body.plain_bytes() - body.counted_bytes());
         if let Err(error) =
             connection.reserve_memory(&mut reservation, || principal.quota_key(), bytes)
         {
@@ -408,7 +410,8 @@ impl UnaryService {
             }
 
             wire::Request::Config(request) => {
-                Box::pin(self.config(request, connection, principal)).await?
+                return Box::pin(self.config(request, connection, principal, caller.compression))
+                    .await;
             }
             wire::Request::Names(request) => {
                 Box::pin(self.fuzzy_watch(request, connection, principal)).await?

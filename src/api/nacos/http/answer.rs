@@ -11,7 +11,8 @@ use axum::{
     response::{AppendHeaders, IntoResponse, Response},
 };
 use roster_model::{Audience, Config};
-use roster_wire::BodyParts;
+use roster_runtime::connection::SharedBytes;
+use roster_wire::{BodyParts, EncodedContent};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -26,14 +27,15 @@ pub(super) enum NacosAnswer {
     Done,
     /// JSON data. The v2 and v3 APIs wrap it in `{"code": 0, "message": …, "data": …}`.
     Data(Bytes),
-    /// Like `Data`, for an instance list that all readers share.
-    List(BodyParts),
+    /// Like `Data`, with an instance list or a content that all readers share.
+    Shared(BodyParts),
     /// JSON that no version wraps.
     Bare(Bytes),
     /// Text that no version wraps.
     Text(Cow<'static, str>),
-    /// The content of a config, with headers that describe it.
-    Config(Box<Config>),
+    /// The content of a config, with headers that describe it. It is plain text for the v1 API, and
+    /// otherwise JSON.
+    Config(Box<Config>, EncodedContent),
     /// An export of configs.
     Zip(Vec<u8>),
     /// A passed readiness probe, with a header that tells load balancers to prefer other nodes.
@@ -78,23 +80,23 @@ impl NacosAnswer {
     pub(super) fn render(self, version: ApiVersion) -> Response {
         let is_v1 = version == ApiVersion::V1;
         match self {
-            Self::Done if is_v1 => text("ok".into()),
+            Self::Done if is_v1 => text("ok"),
             Self::Done => enveloped(Bytes::from_static(br#""ok""#).into()),
             Self::Data(body) if is_v1 => json_bytes(body),
             Self::Data(body) => enveloped(body.into()),
-            Self::List(list) if is_v1 => json_parts(list.into_plain()),
-            Self::List(list) => enveloped(list),
+            Self::Shared(body) if is_v1 => json_parts(body.into_plain()),
+            Self::Shared(body) => enveloped(body),
             Self::Bare(body) => json_bytes(body),
             Self::Text(body) => text(body),
-            Self::Config(config) => {
-                let content = config.content.text();
-                let response = if is_v1 {
-                    text(content.into())
-                } else {
-                    Self::of(&content).render(version)
-                };
+            Self::Config(config, content) if is_v1 => {
+                let body = BodyParts::from(content);
+                let shared_bytes = body.counted_bytes();
+                let [_, content, _] = body.into_plain();
+                let mut response = text(content);
+                SharedBytes::mark(&mut response, shared_bytes);
                 add_config_headers(&config, response)
             }
+            Self::Config(config, content) => add_config_headers(&config, enveloped(content.into())),
             Self::Degraded(answer) => {
                 ([("x-envoy-degraded", "cut-off")], answer.render(version)).into_response()
             }
@@ -147,11 +149,14 @@ fn encoded(data: &impl Serialize) -> Bytes {
 /// `{"code":0,"message":"success","data":…}`.
 fn enveloped(data: BodyParts) -> Response {
     let opening = Bytes::from_static(br#"{"code":0,"message":"success","data":"#);
-    let [head, hosts, tail] = data.into_plain();
-    json_parts([opening, head, hosts, tail, Bytes::from_static(b"}")])
+    let shared_bytes = data.counted_bytes();
+    let [head, middle, tail] = data.into_plain();
+    let mut response = json_parts([opening, head, middle, tail, Bytes::from_static(b"}")]);
+    SharedBytes::mark(&mut response, shared_bytes);
+    response
 }
 
 /// A successful response with a plain text body.
-fn text(body: Cow<'static, str>) -> Response {
+fn text(body: impl IntoResponse) -> Response {
     ([(CONTENT_TYPE, "text/plain;charset=UTF-8")], body).into_response()
 }

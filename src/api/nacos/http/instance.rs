@@ -326,7 +326,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         clusters,
         list: &list,
     };
-    Ok(NacosAnswer::List(info.to_grouped_json()).into())
+    Ok(NacosAnswer::Shared(info.to_grouped_json()).into())
 }
 
 /// An instance with the client that publishes it.

@@ -2,6 +2,7 @@
 //! of Nacos.
 
 use roster_model::{Audience, Config, DEFAULT_NAMESPACE};
+use roster_wire::{BodyParts, EncodedContent};
 use serde_json::{Value, json};
 
 use super::{ApiVersion, V3};
@@ -140,20 +141,20 @@ pub(super) fn beta(config: &Config, version: ApiVersion) -> Value {
 }
 
 /// The JSON form in which the v3 client API returns a config. It has the members of the gRPC
-/// `ConfigQueryResponse`.
-pub(super) fn served(config: &Config) -> Value {
-    json!({
+/// `ConfigQueryResponse`. `content` is the content of the config as JSON.
+pub(super) fn served(config: &Config, content: EncodedContent) -> BodyParts {
+    let members = json!({
         "resultCode": 200,
         "errorCode": 0,
         "message": null,
         "requestId": null,
         "success": true,
-        "content": config.content.text(),
         "encryptedDataKey": data_key(config),
         "contentType": config.attributes.format.name(),
         "md5": config.md5,
         "lastModified": config.changed.at,
         "tag": if let Audience::Tag(tag) = &config.audience { Some(tag) } else { None },
         "beta": matches!(config.audience, Audience::Beta(_)),
-    })
+    });
+    BodyParts::with_content(&members, content)
 }

@@ -5,6 +5,7 @@ use roster_auth::Principal;
 use roster_engine::acl::{AccessTarget, ResourcePath};
 use roster_model::{Audience, Config, ParamName, ResourceKind, check_param, limits};
 use roster_ops::configs::{archive::IndexFormat, search::ConfigFilter};
+use roster_wire::ContentForm;
 use serde_json::{Value, json};
 
 use super::{
@@ -181,8 +182,19 @@ fn content(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         )?,
         call.version,
     ) {
-        (Some(config), V3) => Ok(NacosAnswer::json(&json::served(&config))),
-        (Some(config), _) => Ok(NacosAnswer::Config(Box::new(config)).into()),
+        (Some(config), V3) => {
+            let content = call.api.content(&config, ContentForm::Json);
+            Ok(NacosAnswer::Shared(json::served(&config, content)).into())
+        }
+        (Some(config), version) => {
+            let form = if version == V1 {
+                ContentForm::Plain
+            } else {
+                ContentForm::Json
+            };
+            let content = call.api.content(&config, form);
+            Ok(NacosAnswer::Config(Box::new(config), content).into())
+        }
         (None, V3) => Ok(NacosAnswer::bare(
             &json!({"code": 20_004, "message": "resource not found", "data": null}),
         )
