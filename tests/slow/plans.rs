@@ -445,13 +445,13 @@ async fn a_merge_is_shown_for_confirmation() {
 async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
     let dir = tempfile::tempdir().unwrap();
     let source = single_node(&dir.path().join("source"), &[]).await;
-    let target = single_node(&dir.path().join("target"), &["--config-quota", "public=2"]).await;
+    let target = single_node(&dir.path().join("target"), &["--max-config-bytes", "3"]).await;
     let [at_source, at_target] = [&source, &target].map(|node| Operator {
         server: &node.address,
         dir: dir.path(),
     });
-    for name in ["b", "c"] {
-        publish_with_retries(&source, name, "old").await;
+    for (name, content) in [("b", "old"), ("c", "longer")] {
+        publish_with_retries(&source, name, content).await;
     }
     for words in [
         "instance register cart 127.0.0.9:1",
@@ -478,7 +478,7 @@ async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
     assert_eq!(previewed.len(), 3, "{previewed:?}");
     assert_has(
         &previewed.concat(),
-        &["ephemeral", "has no instances", "may have 2 configs"],
+        &["ephemeral", "has no instances", "the config has 6 bytes"],
     );
     assert_eq!(reasons("cluster restore-namespace file public"), previewed);
     assert_eq!(target.instances("ledger").await.unwrap()[0]["weight"], 3.0);

@@ -138,7 +138,7 @@ impl Subject {
         snapshot.fields.remove("healthy");
         match &key {
             CommittedKey::Config(key, gray) => {
-                snapshot.config = run.configs().get(key, gray).cloned()
+                snapshot.config = run.configs().get(key, gray).cloned();
             }
             CommittedKey::Cluster(service, cluster) => {
                 snapshot.checker = Some(run.service(service).settings(cluster).checker);
