@@ -60,7 +60,8 @@ async fn probes_that_hang_leave_files_for_the_store_and_for_other_namespaces() {
     let mut limited = Command::new("sh");
     limited
         .args(["-c", &format!(r#"ulimit -n {FILES} && exec "$0" "$@""#)])
-        .arg(roster().get_program());
+        .arg(roster().get_program())
+        .env_remove("ROSTER_TEST_BINARY");
     let mut launcher = NodeLauncher::new(limited, port, dir.path());
     launcher.command.args(LONG_WRITE_TIMEOUT);
     let child = launcher.start().expect("starts");
