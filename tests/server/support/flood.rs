@@ -81,7 +81,9 @@ impl Flood {
     /// The same, where the node may send `bytes` of each response.
     pub async fn with_window(port: u16, bytes: u32) -> Self {
         let socket = TcpStream::connect(("127.0.0.1", port)).await;
-        let socket = TokioIo::new(socket.expect("the node accepts"));
+        let socket = socket.expect("the node accepts");
+        socket.set_nodelay(true).expect("is set");
+        let socket = TokioIo::new(socket);
         let mut builder = Builder::new(TokioExecutor::new());
         let handshake = builder.initial_stream_window_size(bytes).handshake(socket);
         let (sender, connection) = handshake.await.expect("it needs no answer");

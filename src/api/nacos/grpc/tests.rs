@@ -215,7 +215,7 @@ async fn only_a_reader_that_asks_for_it_waits_for_the_others() {
 
 /// All that a client reads: nothing of it is said not to be there while committed changes may be
 /// missing.
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     let client = TestClient::of(GroupError::Busy);
     let runtime = client.connections.runtime();
