@@ -21,8 +21,8 @@ use super::{
 };
 use crate::QuotaKey;
 
-/// The memory of an idle connection. `tests/slow/server/limits.rs` compares these three costs with
-/// the memory of a node.
+/// The memory of an idle connection. `tests/slow/server/limits.rs` shows what a node really needs
+/// at the limits that follow from these three costs.
 const CONNECTION_BYTES: usize = 40 * 1024;
 /// The memory of a request that waits, without the bytes that the client has sent.
 const REQUEST_BYTES: usize = 16 * 1024;

@@ -338,7 +338,9 @@ async function changeSettings(session) {
   await save("Site policy");
   await page.reload();
   await session.picture("settings");
-  must((await page.getByLabel("Path").inputValue()) === "/ping?a=1&b=2", "the form shows the check");
+  // Only the admin, who works in `public`, may see the query.
+  const path = session.namespace === "public" ? "/ping?a=1&b=2" : "/ping?******";
+  must((await page.getByLabel("Path").inputValue()) === path, "the form shows the check");
   const { protectThreshold, metadata } = await session.get("/services/instances", { service: "ledger" });
   const { checker, port } = await session.get("/services/check", { service: "ledger" });
   const stored = [protectThreshold, metadata["roster.sites"], checker.type, checker.intervalMillis, port].join();
