@@ -205,20 +205,23 @@ fn subscribers_ignoring_drain<'a>(view: &'a ServiceView, cluster: &str) -> Vec<&
 
 /// The clusters of which clients get an instance.
 fn served_clusters(view: &ServiceView) -> BTreeSet<CompactString> {
-    view.visible()
-        .filter(|(_, instance)| view.serves(instance))
-        .map(|(_, instance)| instance.cluster.clone())
-        .collect()
+    clusters_served_by(view, |_| true)
 }
 
 /// Like [`served_clusters`], but only of the instances that were registered before the time `at`.
 fn clusters_served_before(view: &ServiceView, at: HybridTime) -> BTreeSet<CompactString> {
-    let is_older = |instance: &Instance| {
+    clusters_served_by(view, |instance| {
         view.publisher_at(&address(instance))
             .is_none_or(|publisher| publisher.publication.published < at)
-    };
+    })
+}
+
+fn clusters_served_by(
+    view: &ServiceView,
+    matches: impl Fn(&Instance) -> bool,
+) -> BTreeSet<CompactString> {
     view.visible()
-        .filter(|(_, instance)| view.serves(instance) && is_older(instance))
+        .filter(|(_, instance)| view.serves(instance) && matches(instance))
         .map(|(_, instance)| instance.cluster.clone())
         .collect()
 }

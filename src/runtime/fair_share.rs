@@ -33,6 +33,12 @@ impl QuotaKey {
     }
 }
 
+/// Three quarters of what `others` leave of `capacity`.
+pub(crate) fn share(capacity: usize, others: usize) -> usize {
+    let left = capacity.saturating_sub(others);
+    left - left / 4
+}
+
 /// An amount that quota keys share. Each may hold three quarters of what the others leave, so there
 /// is room for the next one (dynamic thresholds, Choudhury and Hahne 1998). `P` is the type of the
 /// key.
@@ -79,9 +85,8 @@ impl<P: Clone + Eq + Hash> Quota<P> {
 
     /// The maximum that one quota key may hold while all other quota keys together hold `others`:
     /// three quarters of the rest.
-    pub(super) fn limit(&self, others: usize) -> usize {
-        let left = self.capacity - others;
-        left - left / 4
+    fn limit(&self, others: usize) -> usize {
+        share(self.capacity, others)
     }
 
     /// The level of the quota key that holds the most. `None` while nobody holds anything.
@@ -110,7 +115,7 @@ impl<P: Clone + Eq + Hash> Quota<P> {
 impl<P: Clone + Eq + Hash> Share<P> {
     /// Sets the amount of this share. Returns false and changes nothing if growing would take the
     /// quota key, with all its shares together, above its limit. Shrinking always succeeds.
-    pub(super) fn resize(&mut self, amount: usize) -> bool {
+    fn resize(&mut self, amount: usize) -> bool {
         let mut usage = self.quota.usage.lock();
         let before = usage
             .by_quota_key

@@ -235,7 +235,7 @@ impl MemoryAccount {
         let is_exceeded = |&class: &MemoryClass| {
             usage[class] > state.charged[class] && ledger.is_exceeded(&state.payer, class)
         };
-        if MemoryClass::VARIANTS.iter().any(is_exceeded) || ledger.has_too_many_strangers() {
+        if MemoryClass::VARIANTS.iter().any(is_exceeded) || ledger.is_unauthenticated_exceeded() {
             self.budget.shortage.notify_one();
         }
         state.charged = usage;

@@ -164,7 +164,7 @@ impl ReservedBytes {
         }
         let before = Usage::of(class, self.for_caller);
         ledger.replace(&self.caller, before, Usage::of(class, for_caller));
-        if ledger.has_too_many_strangers() {
+        if ledger.is_unauthenticated_exceeded() {
             budget.shortage.notify_one();
         }
 

@@ -12,7 +12,7 @@ use std::{
     ops::{Index, IndexMut},
 };
 
-use crate::QuotaKey;
+use crate::{QuotaKey, fair_share::share};
 
 /// What a client keeps open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, strum::VariantArray, strum::Display)]
@@ -151,8 +151,8 @@ impl Ledger {
         (self.unauthenticated.sum(), limit)
     }
 
-    /// Whether they are above that level.
-    pub(super) fn has_too_many_strangers(&self) -> bool {
+    /// Whether unauthenticated callers exceed their shared limit.
+    pub(super) fn is_unauthenticated_exceeded(&self) -> bool {
         let (held, limit) = self.unauthenticated_level();
         held > limit
     }
@@ -186,12 +186,6 @@ impl Ledger {
         let callers = callers.filter(|(caller, _)| matches!(caller, QuotaKey::Anonymous(_)));
         Some(callers.max_by_key(|(_, held)| held.sum())?.0)
     }
-}
-
-/// Three quarters of what `others` leave of `capacity`.
-fn share(capacity: usize, others: usize) -> usize {
-    let left = capacity.saturating_sub(others);
-    left - left / 4
 }
 
 #[cfg(test)]
