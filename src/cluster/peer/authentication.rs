@@ -19,12 +19,13 @@ use tokio::{
 use tonic::transport::server::Connected;
 
 use crate::peer::{
-    HANDSHAKE_TIMEOUT, HandshakeError, Peers, handshake::RemoteNode, tls::PeerStream,
+    HANDSHAKE_TIMEOUT, HandshakeError, Peers, congestion::CongestionControlled,
+    handshake::RemoteNode, tls::PeerStream,
 };
 
 /// A connection to a node that has passed the handshake.
 pub struct Authenticated<S> {
-    socket: PeerStream<S>,
+    socket: CongestionControlled<PeerStream<S>>,
     caller: RemoteNode,
 }
 
@@ -81,7 +82,10 @@ impl Peers {
             .await
             .ok()?
         {
-            Ok((socket, caller)) => Some(Authenticated { socket, caller }),
+            Ok((socket, caller)) => Some(Authenticated {
+                socket: CongestionControlled::new(socket),
+                caller,
+            }),
             // For example a probe that only opens a connection.
             Err(HandshakeError::Ended(_)) => None,
             Err(refusal) => {

@@ -19,11 +19,15 @@ use tower::{BoxError, Service, ServiceExt, service_fn};
 
 use crate::peer::{
     AddressError, Peers,
+    congestion::CongestionControlled,
     handshake::{NodeCredentials, RemoteNode},
     link::CONNECT_TIMEOUT,
     resolver::Resolver,
     tls::PeerStream,
 };
+
+/// An authenticated connection that this node has opened.
+type Connection<S> = TokioIo<CongestionControlled<PeerStream<S>>>;
 
 /// Calls other nodes. They need not be members: a node that wants to join calls too.
 pub trait PeerDialer: Send + Sync + 'static {
@@ -104,12 +108,14 @@ pub(super) async fn connect<C: PeerConnector>(
     credentials: &NodeCredentials,
     connector: C,
     target: Uri,
-) -> Result<(TokioIo<PeerStream<C::Socket>>, RemoteNode), BoxError> {
+) -> Result<(Connection<C::Socket>, RemoteNode), BoxError> {
     let mut first_error = None;
     for method in credentials.methods() {
         let socket = connector.open(target.clone()).await?;
         match credentials.as_caller(method, socket).await {
-            Ok((socket, node)) => return Ok((TokioIo::new(socket), node)),
+            Ok((socket, node)) => {
+                return Ok((TokioIo::new(CongestionControlled::new(socket)), node));
+            }
             Err(error) => first_error = first_error.or(Some(error)),
         }
     }

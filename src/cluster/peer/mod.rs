@@ -16,6 +16,7 @@
 
 mod authentication;
 mod calls;
+mod congestion;
 mod forward;
 mod handshake;
 mod link;
@@ -64,10 +65,9 @@ const PING_TIMEOUT: Duration = Duration::from_secs(3_600);
 /// How long a new connection may take until it can be used. With TLS that is five round trips.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of bytes in flight on a stream, and on a connection. On a slow link they fill
-/// its queue, and the heartbeats of all connections wait behind them. Small windows also make the
-/// receiver answer often, so the sender sees the progress (`docs/design/membership.md`).
-const STREAM_WINDOW: u32 = 64 * 1024;
+/// HTTP/2's flow-control windows of a stream and of a connection, in bytes. They only bound the
+/// receiver's memory. The bytes in flight follow the link (`congestion.rs`).
+const STREAM_WINDOW: u32 = congestion::MAX_WINDOW as u32;
 const TRANSPORT_WINDOW: u32 = 2 * STREAM_WINDOW;
 
 /// The settings for connections between nodes.
