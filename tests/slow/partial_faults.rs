@@ -15,7 +15,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::{
     health::wait_for_state,
     support::{
-        Cluster, MACHINE, NodeProcess, eventually, group, has_config, leader, publish,
+        Cluster, Launch, MACHINE, NodeProcess, eventually, group, has_config, leader, publish,
         publish_with_retries, random_text, run_cluster,
     },
 };
@@ -163,6 +163,25 @@ async fn a_starved_leader_is_replaced_and_says_what_it_lacks() {
     drop(end);
     starving.join().expect("did not panic");
     wait_for_state(other, starved, "healthy").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[cfg_attr(not(target_os = "linux"), ignore = "needs LD_PRELOAD")]
+async fn writes_do_not_wait_for_the_witness_file_on_a_slow_disk() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let library = shim::install(dir.path()).expect("a library");
+    let node = &NodeProcess::start(Launch {
+        preloaded: Some(library),
+        ..Launch::single(dir.path().join("data"))
+    });
+    publish_with_retries(node, "app", "fast").await;
+
+    // With the two syncs of that file and one more before them, a write would exceed its timeout.
+    node.start_fault(ShimFault::SlowSync(800));
+    for number in 0..16 {
+        let (status, body) = publish(node, "app", &number.to_string()).await;
+        assert_eq!(status, 200, "write {number}: {body}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -27,7 +27,7 @@ pub(super) enum Tree {
 
 /// A key and its new value. None deletes the key.
 pub(super) type DiskWrite = (Vec<u8>, Option<Vec<u8>>);
-/// Called with the result of a barrier, on a thread that may block.
+/// Called with the result of a barrier. It must not block, because the next sync waits for it.
 pub(super) type BarrierCallback = Box<dyn FnOnce(Result<(), StoreError>) + Send>;
 /// Called for each key and value, sorted by key.
 pub(super) type ScanCallback<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> ControlFlow<()>;
@@ -69,22 +69,10 @@ pub(super) trait Disk: Send + Sync + 'static {
 pub(super) fn barrier(
     disk: &dyn Disk,
 ) -> impl Future<Output = Result<(), StoreError>> + Send + use<> {
-    barrier_then(disk, || Ok(()))
-}
-
-/// Requests a sync of the disk, and runs `work` once all earlier writes are durable, on a thread
-/// that may block. The future has the result of `work`. If the sync fails, `work` does not run.
-pub(super) fn barrier_then<F>(
-    disk: &dyn Disk,
-    work: F,
-) -> impl Future<Output = Result<(), StoreError>> + Send + use<F>
-where
-    F: FnOnce() -> Result<(), StoreError> + Send + 'static,
-{
     let (sender, receiver) = tokio::sync::oneshot::channel();
     let started = disk.barrier(Box::new(move |result| {
         // The caller may have stopped waiting.
-        let _ = sender.send(result.and_then(|()| work()));
+        let _ = sender.send(result);
     }));
     async move {
         started.await;

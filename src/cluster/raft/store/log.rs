@@ -10,6 +10,7 @@
 
 use std::{
     collections::VecDeque,
+    convert::Infallible,
     fmt::Debug,
     io,
     ops::{Bound, ControlFlow, RangeBounds},
@@ -26,14 +27,15 @@ use openraft::{
 use parking_lot::Mutex;
 use prost::Message;
 use tokio::{
-    sync::{Notify, watch},
+    sync::{Notify, oneshot, watch},
     time::timeout,
 };
 
 use crate::raft::{
+    blocking::off_thread,
     store::{
         StoreError,
-        disk::{Disk, Tree, barrier, barrier_then},
+        disk::{Disk, Tree, barrier},
         log_meta::{COMMITTED, LogMeta, PURGED, VOTE, Witness, encode_entry_id},
         log_sizes::LogSizes,
         record, runs,
@@ -70,8 +72,8 @@ struct LogInner {
     grown: Notify,
     sync_latency: SyncLatency,
     saved_vote: watch::Sender<Option<SavedVote>>,
-    /// The number of the witness in the file. An earlier one never replaces it.
-    written_sequence: Mutex<u64>,
+    /// Held while the witness file is written, so that an older witness never replaces a newer one.
+    witness_lock: Mutex<()>,
 }
 
 /// The last vote that Raft has given to the log since its start.
@@ -93,20 +95,35 @@ struct Tail {
     growth: usize,
     /// It is also notified when the entry with this index is committed.
     awaited_index: u64,
-    /// The number of the last witness that was begun.
-    witness_sequence: u64,
     /// Number of truncations so far. If it changes while a reader reads, it reads again.
     truncations: u64,
 }
 
 /// Which part of the log is durable.
 struct DurableRange {
-    /// The index after the last durable entry.
-    end: u64,
-    /// Number of truncations when `end` was set. A barrier that began before the last truncation
-    /// does not count.
+    /// The durable vote, and the last durable entry.
+    synced: Witness,
+    /// Number of truncations so far. The entries of a sync that began before the last truncation do
+    /// not count.
     truncations: u64,
     failed: Option<StoreError>,
+}
+
+impl DurableRange {
+    /// The index after the last durable entry.
+    fn end(&self) -> u64 {
+        self.synced.last.map_or(0, |last| last.index + 1)
+    }
+
+    /// Records a sync of `written`, which began after so many `truncations`.
+    fn advance(&mut self, written: Witness, truncations: u64) {
+        if written.vote > self.synced.vote {
+            self.synced.vote = written.vote;
+        }
+        if truncations == self.truncations {
+            self.synced.last = self.synced.last.max(written.last);
+        }
+    }
 }
 
 impl Tail {
@@ -201,7 +218,7 @@ impl LogStore {
         sizes: LogSizes,
     ) -> Self {
         let (durable, _) = watch::channel(DurableRange {
-            end: meta.end(),
+            synced: Witness::from(&meta),
             truncations: 0,
             failed: None,
         });
@@ -210,7 +227,6 @@ impl LogStore {
             sizes,
             growth: 0,
             awaited_index: u64::MAX,
-            witness_sequence: 0,
             entries: VecDeque::new(),
             bytes: 0,
             truncations: 0,
@@ -223,7 +239,7 @@ impl LogStore {
             grown: Notify::new(),
             sync_latency,
             saved_vote: watch::Sender::new(None),
-            written_sequence: Mutex::new(0),
+            witness_lock: Mutex::default(),
         };
         Self {
             inner: Arc::new(inner),
@@ -242,7 +258,7 @@ impl LogStore {
         let end = self.inner.tail.lock().meta.end().min(index + 1);
         let mut watched = self.inner.durable.subscribe();
         let reached = watched
-            .wait_for(|durable| durable.failed.is_some() || durable.end >= end)
+            .wait_for(|durable| durable.failed.is_some() || durable.end() >= end)
             .await;
         reached
             .expect("`inner` holds the sender")
@@ -296,18 +312,29 @@ impl LogStore {
     /// if the database has lost entries. Probes the disk while the log is idle. Returns only if
     /// the disk fails.
     pub(crate) async fn maintain_witness(&self) -> StoreError {
-        let mut flushes = self.inner.durable.subscribe();
+        let Err(error) = tokio::select! {
+            biased;
+            result = self.write_witness_after_syncs() => result,
+            result = self.probe_while_idle() => result,
+        };
+        error
+    }
+
+    async fn write_witness_after_syncs(&self) -> Result<Infallible, StoreError> {
+        let mut syncs = self.inner.durable.subscribe();
         loop {
             tokio::time::sleep(WITNESS_LAG).await;
-            flushes.mark_unchanged();
-            if let Err(error) = self.update_witness().await {
-                return error;
-            }
+            syncs.mark_unchanged();
+            self.write_witness().await?;
+            syncs.changed().await.expect("`inner` holds the sender");
+        }
+    }
 
-            while timeout(PROBE_INTERVAL, flushes.changed()).await.is_err() {
-                if let Err(error) = barrier(&*self.inner.disk).await {
-                    return error;
-                }
+    async fn probe_while_idle(&self) -> Result<Infallible, StoreError> {
+        let mut syncs = self.inner.durable.subscribe();
+        loop {
+            if timeout(PROBE_INTERVAL, syncs.changed()).await.is_err() {
+                barrier(&*self.inner.disk).await?;
             }
         }
     }
@@ -315,42 +342,45 @@ impl LogStore {
     /// Makes the vote and the log durable, and records them in the witness file. From then on, the
     /// loss of any entry is noticed.
     pub(crate) async fn update_witness(&self) -> Result<(), StoreError> {
-        let (number, witness) = {
-            let mut tail = self.inner.tail.lock();
-            tail.witness_sequence += 1;
-            let witness = Witness {
-                vote: tail.meta.vote,
-                last: tail.meta.last(),
-            };
-            (tail.witness_sequence, witness)
-        };
-
-        let inner = self.inner.clone();
-        // After a barrier, because the witness must not be newer than what is durable.
-        barrier_then(&*self.inner.disk, move || {
-            let mut written_sequence = inner.written_sequence.lock();
-            // A later call may have overtaken this one.
-            if *written_sequence > number {
-                return Ok(());
-            }
-            *written_sequence = number;
-            inner.disk.write_witness(&witness.encode())
-        })
-        .await
+        // Raft waits for both steps, so they count as one sync.
+        let _pending = self.inner.sync_latency.begin_sync();
+        self.sync().await?;
+        self.write_witness().await
     }
 
-    /// Queues a sync, without waiting for it. When it succeeds, the entries before index `end`
-    /// count as durable, unless the log was truncated meanwhile. `done` gets the result.
-    async fn flush(&self, end: u64, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
+    /// Records in the witness file what is durable already. The file needs two syncs of its own, so
+    /// it is not written on the thread that syncs the log.
+    async fn write_witness(&self) -> Result<(), StoreError> {
         let inner = self.inner.clone();
-        let truncations = self.inner.tail.lock().truncations;
+        let writing = off_thread(move || {
+            let _only_writer = inner.witness_lock.lock();
+            let witness = inner.durable.borrow().synced;
+            inner.disk.write_witness(&witness.encode())
+        });
+        let written = writing.await;
+        written.map_err(|cause| StoreError::io(self.inner.disk.dir(), cause))?
+    }
+
+    /// Makes the vote and the log durable.
+    async fn sync(&self) -> Result<(), StoreError> {
+        let (sender, receiver) = oneshot::channel();
+        // The caller may have stopped waiting.
+        self.flush(|result| drop(sender.send(result))).await;
+        receiver.await.map_err(|_| StoreError::no_flusher())?
+    }
+
+    /// Queues a sync, without waiting for it. When it succeeds, the current vote and entries count
+    /// as durable. `done` gets the result.
+    async fn flush(&self, done: impl FnOnce(Result<(), StoreError>) + Send + 'static) {
+        let inner = self.inner.clone();
+        let (written, truncations) = {
+            let tail = self.inner.tail.lock();
+            (Witness::from(&tail.meta), tail.truncations)
+        };
         let flushed = move |result: Result<(), StoreError>| {
-            inner.durable.send_modify(|durable| {
-                if let Err(error) = &result {
-                    durable.failed = Some(error.clone());
-                } else if durable.truncations == truncations {
-                    durable.end = durable.end.max(end);
-                }
+            inner.durable.send_modify(|durable| match &result {
+                Ok(()) => durable.advance(written, truncations),
+                Err(error) => durable.failed = Some(error.clone()),
             });
             done(result);
         };
@@ -570,7 +600,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         // If only `committed` changes, the witness file already names this term and candidate.
         // Writing the file again would cost two more syncs.
         if previous.is_some_and(|previous| previous.leader_id == vote.leader_id) {
-            barrier(&*self.inner.disk).await?;
+            self.sync().await?;
         } else {
             self.update_witness().await?;
         }
@@ -611,7 +641,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let entries: Vec<_> = entries.into_iter().collect();
         let sizes = runs::append(&*self.inner.disk, &entries)?;
 
-        let end = {
+        {
             let mut tail = self.inner.tail.lock();
             for (bytes, entry) in sizes.into_iter().zip(entries) {
                 tail.push(bytes, entry);
@@ -620,10 +650,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
                 tail.growth = 0;
                 self.inner.grown.notify_one();
             }
-            tail.meta.end()
-        };
+        }
 
-        self.flush(end, move |result| {
+        self.flush(move |result| {
             callback.io_completed(result.map_err(io::Error::from));
         })
         .await;
@@ -645,7 +674,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.truncate(end, last_log_id);
             let truncations = tail.truncations;
             self.inner.durable.send_modify(|durable| {
-                durable.end = durable.end.min(end);
+                durable.synced.last = durable.synced.last.min(tail.meta.last());
                 durable.truncations = truncations;
             });
         }
@@ -656,8 +685,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let first = before.entries.map_or(u64::MAX, |(first, _)| first);
         runs::truncate(&*self.inner.disk, end.max(first), before.end())?;
 
-        // Barriers that are under way no longer count, so the rest of the log needs a new one.
-        self.flush(end, |_| ()).await;
+        // If this fails the store is broken, and the next write reports it.
+        self.flush(|_| ()).await;
         Ok(())
     }
 
@@ -665,13 +694,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     /// from the disk once that record is durable.
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
         self.set(PURGED, encode_entry_id(&log_id))?;
-        let end = {
-            let mut tail = self.inner.tail.lock();
-            tail.purge(log_id);
-            tail.meta.end()
-        };
+        self.inner.tail.lock().purge(log_id);
         // If this fails the store is broken, and the next write reports it.
-        self.flush(end, |_| ()).await;
+        self.flush(|_| ()).await;
         tokio::spawn(delete_purged(Arc::downgrade(&self.inner)));
         Ok(())
     }

@@ -111,6 +111,15 @@ pub(super) struct Witness {
     pub(super) last: Option<LogId>,
 }
 
+impl From<&LogMeta> for Witness {
+    fn from(meta: &LogMeta) -> Self {
+        Self {
+            vote: meta.vote,
+            last: meta.last(),
+        }
+    }
+}
+
 impl Witness {
     pub(super) fn encode(&self) -> Vec<u8> {
         let mut bytes = vec![record::FORMAT];

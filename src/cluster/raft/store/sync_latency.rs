@@ -35,7 +35,7 @@ struct SyncTimes {
 }
 
 /// Counts one wait for the disk as pending until it is dropped.
-struct PendingWait {
+pub(super) struct PendingWait {
     latency: SyncLatency,
     number: u64,
     operation: Operation,
@@ -49,6 +49,11 @@ enum Operation {
 }
 
 impl SyncLatency {
+    /// Records that a wait for a sync begins now.
+    pub(super) fn begin_sync(&self) -> PendingWait {
+        self.begin(Operation::Sync)
+    }
+
     /// Records that a wait for the disk begins now.
     fn begin(&self, operation: Operation) -> PendingWait {
         let mut times = self.0.lock();
@@ -139,9 +144,8 @@ impl<D: Disk> Disk for TimedDisk<D> {
         self.inner.scan(tree, from, before, each)
     }
 
-    /// The time includes that of `done`, which may write the witness.
     fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()> {
-        let pending = self.latency.begin(Operation::Sync);
+        let pending = self.latency.begin_sync();
         self.inner.barrier(Box::new(move |result| {
             done(result);
             drop(pending);
