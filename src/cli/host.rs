@@ -12,7 +12,7 @@ use crate::{
     drain::{WaitArgs, describe_outcome, name_services},
     failover::RequestEffect,
     grammar, millis, moment,
-    plan::{PlanArgs, check_all},
+    plan::PlanArgs,
     printable, success_if,
     wrong_names::IgnoreNotFound,
 };
@@ -119,10 +119,12 @@ async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
         }));
     }
     // A mistake in the last namespace must not leave the host half drained.
-    if requests.len() > 1 && !plan.dry_run {
-        check_all(&target, &requests).await?;
-    }
-    let Some(requests) = plan.review(&target, requests).await? else {
+    let reviewed = if requests.len() > 1 {
+        plan.review_all(&target, requests).await?
+    } else {
+        plan.review(&target, requests).await?
+    };
+    let Some(requests) = reviewed else {
         return Ok(ExitCode::SUCCESS);
     };
 

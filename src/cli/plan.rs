@@ -71,6 +71,31 @@ impl PlanArgs {
         Ok(reviewed.and_then(|mut requests| requests.pop()))
     }
 
+    /// Like [`PlanArgs::review`], but always fails if the node would reject one of the requests.
+    pub(super) async fn review_all(
+        &self,
+        target: &ApiArgs,
+        requests: Vec<EndpointRequest>,
+    ) -> anyhow::Result<Option<Vec<EndpointRequest>>> {
+        if !self.only_warns() {
+            return self.review(target, requests).await;
+        }
+
+        let plan = fetch_plan(target, &requests).await?;
+        check_steps(&plan).context("nothing was changed")?;
+        print_warnings(&plan);
+        Ok(Some(requests))
+    }
+
+    fn may_ask(&self) -> bool {
+        !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal()
+    }
+
+    /// Whether the requests are sent whatever their plan says.
+    fn only_warns(&self) -> bool {
+        !self.dry_run && !self.fail_on_warnings && !self.may_ask()
+    }
+
     /// Shows the warnings of the plan, and returns the requests to send, or `None` after a dry run.
     /// On a terminal and with `--fail-on-warnings` they are tied to their plan, so that the node
     /// refuses those that would do something else. Then this fails if the plan refuses one of them,
@@ -80,8 +105,7 @@ impl PlanArgs {
         target: &ApiArgs,
         mut requests: Vec<EndpointRequest>,
     ) -> anyhow::Result<Option<Vec<EndpointRequest>>> {
-        let may_ask = !self.yes && io::stdin().is_terminal() && io::stderr().is_terminal();
-        if !self.dry_run && !self.fail_on_warnings && !may_ask {
+        if self.only_warns() {
             warn_of_effects(target, &requests).await;
             return Ok(Some(requests));
         }
@@ -107,7 +131,7 @@ impl PlanArgs {
             .steps
             .iter()
             .any(|step| step.merge == MergeOutcome::Merged);
-        if may_ask && (is_merged || !plan.warnings.is_empty()) {
+        if self.may_ask() && (is_merged || !plan.warnings.is_empty()) {
             confirm(&describe(&plan))?;
             // The operator may have taken long. Check all steps before the first is made.
             ensure!(
@@ -154,14 +178,6 @@ fn print_warnings(plan: &ChangePlan) {
     for warning in &plan.warnings {
         warn(format_args!("{}", printable(&warning.message)));
     }
-}
-
-/// Fails if the node would refuse one of the requests.
-pub(super) async fn check_all(
-    target: &ApiArgs,
-    requests: &[EndpointRequest],
-) -> anyhow::Result<()> {
-    check_steps(&fetch_plan(target, requests).await?)
 }
 
 /// Asks the node what the requests would do. Very large changes are planned in parts.

@@ -8,7 +8,7 @@ use roster_auth::Authorized;
 use roster_engine::acl::OperationId;
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey,
-    ConfigOperation, Precondition, Proposal, RegistryError, ResourceKind, WriteMode, limits,
+    ConfigOperation, Precondition, Proposal, RegistryError, ResourceKind, limits,
 };
 use roster_ops::{
     configs::{compare::compare, merge::merge, search::ConfigFilter, syntax},
@@ -194,19 +194,8 @@ pub(crate) async fn listeners(
 }
 
 /// The compare-and-set condition for `expectedMd5`. Without an MD5 the change is unconditional.
-fn precondition(md5: Option<impl Into<CompactString>>) -> Precondition {
+pub(crate) fn precondition(md5: Option<impl Into<CompactString>>) -> Precondition {
     md5.map_or(Precondition::None, |md5| Precondition::Md5(md5.into()))
-}
-
-/// The mode that the flags of a request ask for. `gray` is the gray release that it writes, if any.
-fn write_mode(declarative: bool, force_conflicts: bool, gray: &str) -> ApiResult<WriteMode> {
-    match (declarative, force_conflicts) {
-        (false, false) => Ok(WriteMode::Update),
-        (false, true) => Err(bad_request("forceConflicts needs declarative")),
-        (true, _) if !gray.is_empty() => Err(bad_request("a gray release cannot be declarative")),
-        (true, false) => Ok(WriteMode::Apply),
-        (true, true) => Ok(WriteMode::ForcedApply),
-    }
 }
 
 /// The format of a new content of a config: the one called `name`. For an empty name it is the
@@ -250,6 +239,8 @@ async fn merge_draft(
     request: &mut PublishRequest,
 ) -> ApiResult<MergeOutcome> {
     let Context { api, principal, .. } = context;
+    check_draft_size(&request.content)?;
+    Config::check_new_content(&request.content)?;
     // Whether a merge succeeds tells something about the content.
     principal.authorize(OperationId::GetConfig, &**key)?;
 
@@ -295,49 +286,53 @@ pub(crate) async fn publish(
     mut request: PublishRequest,
 ) -> ApiResult<Prepared<'_, PublishResponse>> {
     let key = resolve::new_config(context, &request.config).await?;
-    check_draft_size(&request.content)?;
-    Config::check_new_content(&request.content)?;
-    let author = changed_by(context, request.message.clone());
-    let audience = parse_audience(request.gray_ips.as_deref(), &request.gray_tag)?;
-    let mode = write_mode(
-        request.declarative,
-        request.force_conflicts,
-        &audience.gray_name(),
-    )?;
-    let attributes = published_attributes(&context.api, &key, &request)?;
     let merge = match request.base_revision {
         Some(base) => merge_draft(context, &key, base, &mut request).await?,
         None => MergeOutcome::NotNeeded,
     };
-
-    // Parsing and hashing a content takes too long for a worker of the runtime.
-    let config_key = ConfigKey::clone(&key);
-    let preparation = context.api.check_write(&context.principal, move || {
-        if !request.skip_check {
-            syntax::check(attributes.format, &request.content)?;
-        }
-        Ok::<_, SyntaxError>(Config {
-            audience,
-            ..Config::new(config_key, &request.content, attributes, author)
-        })
-    });
-    let config = preparation.await??;
-    config.check()?;
+    let expected = precondition(request.expected_md5.take());
+    let config = new_version(context, &key, request).await?;
 
     let response = PublishResponse {
         published: key.to_string(),
         gray: config.audience.gray_name(),
         md5: config.md5.clone(),
     };
-    let operation = ConfigOperation::publish(config)
-        .expecting(precondition(request.expected_md5))
-        .with_mode(mode);
+    let operation = ConfigOperation::publish(config).expecting(expected);
     let change = Change {
         proposals: vec![Proposal::Config(operation)],
         merge,
         ..Change::default()
     };
     Ok(Prepared::proposing(context, change, response))
+}
+
+/// Validates the content and the attributes of a request, and builds the version to publish.
+pub(crate) async fn new_version(
+    context: &Context,
+    key: &Authorized<ConfigKey>,
+    request: PublishRequest,
+) -> ApiResult<Config> {
+    check_draft_size(&request.content)?;
+    Config::check_new_content(&request.content)?;
+    let author = changed_by(context, request.message.clone());
+    let audience = parse_audience(request.gray_ips.as_deref(), &request.gray_tag)?;
+    let attributes = published_attributes(&context.api, key, &request)?;
+
+    // Parsing and hashing a content takes too long for a worker of the runtime.
+    let key = ConfigKey::clone(key);
+    let preparation = context.api.check_write(&context.principal, move || {
+        if !request.skip_check {
+            syntax::check(attributes.format, &request.content)?;
+        }
+        Ok::<_, SyntaxError>(Config {
+            audience,
+            ..Config::new(key, &request.content, attributes, author)
+        })
+    });
+    let config = preparation.await??;
+    config.check()?;
+    Ok(config)
 }
 
 /// Validates which clients get a new content. Without addresses and a tag, all do.
@@ -560,8 +555,6 @@ pub(crate) async fn remove(
     let key = resolve::config(context, &params.config).await?;
     let gray = params.gray.as_str();
     let author = changed_by(context, params.message.as_str().into());
-    let declarative = params.declarative.parse_or(false)?;
-    let mode = write_mode(declarative, params.force_conflicts.parse_or(false)?, gray)?;
 
     context.api.group.catch_up().await?;
     let existed = context
@@ -573,14 +566,12 @@ pub(crate) async fn remove(
             let is_current = end.is_none();
             is_current && (gray.is_empty() || config.audience.gray_name() == gray)
         });
-    // If the config is gone already, a declarative removal still forgets what was applied to it.
-    if !existed && !declarative {
+    if !existed {
         return Err(missing_release(&key, gray));
     }
 
     let operation = ConfigOperation::remove(ConfigKey::clone(&key), gray, author)
-        .expecting(precondition(params.expected_md5.optional()))
-        .with_mode(mode);
+        .expecting(precondition(params.expected_md5.optional()));
     let proposals = vec![Proposal::Config(operation)];
     Ok(Prepared::proposing(context, proposals, CHANGED))
 }

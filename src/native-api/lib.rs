@@ -17,6 +17,7 @@ mod accounts;
 mod auth;
 mod cluster_admin;
 mod cluster_status;
+mod config_apply;
 mod config_copies;
 mod configs;
 mod diagnostics;

@@ -712,7 +712,8 @@ fn config_key(context: &Context, names: &ConfigReference) -> ApiResult<ConfigKey
     )?)
 }
 
-async fn authorize_config(
+/// A config that the sender may use in this request, whether it exists or not.
+pub(crate) async fn authorize_config(
     context: &Context,
     names: &ConfigReference,
 ) -> ApiResult<Authorized<ConfigKey>> {

@@ -13,9 +13,9 @@ use roster_schema::{
 use schemars::{JsonSchema, SchemaGenerator};
 
 use crate::{
-    accounts, auth, check_names, cluster_admin, cluster_status, config_copies, configs,
-    decode_input, diagnostics, drain, hosts, identities, insight, namespaces, naming, openapi,
-    origins, overrides,
+    accounts, auth, check_names, cluster_admin, cluster_status, config_apply, config_copies,
+    configs, decode_input, diagnostics, drain, hosts, identities, insight, namespaces, naming,
+    openapi, origins, overrides,
     plans::{self, Prepared, Preparer},
     probes, respond, search, service_instances, watch_sse,
 };
@@ -109,6 +109,8 @@ routes! {
     LIST_CONFIG_LISTENERS => configs::listeners, ListConfigListeners;
     CLONE_CONFIGS => config_copies::clone as Prepared, CloneConfigs;
     IMPORT_CONFIGS => config_copies::import as Prepared, ImportConfigs,
+        body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
+    APPLY_CONFIGS => config_apply::apply as Prepared, ApplyConfigs,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
     PLAN_CHANGES => plans::plan, PlanChanges, body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
 

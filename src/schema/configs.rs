@@ -4,6 +4,7 @@ use compact_str::CompactString;
 use roster_model::{Audience, ChangedBy, Config, ConfigKey, Millis};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 use crate::split_list;
 
@@ -343,17 +344,83 @@ pub struct PublishRequest {
     /// Publishes the content as it is if it cannot be merged with the changes since `baseRevision`.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub overwrite: bool,
-    /// Writes as `roster config apply` does. The cluster remembers the content, and refuses the
-    /// request if it would undo a change that was not declarative. Not for gray releases.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub declarative: bool,
-    /// With `declarative`: undoes such a change.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub force_conflicts: bool,
     /// The reason for the change.
     #[serde(default)]
     #[schemars(example = &"More time for the bank")]
     pub message: CompactString,
+}
+
+/// Makes configs of one namespace equal to their declaration, as `roster config apply` does. The
+/// cluster records the contents, and rejects a later apply that would undo any other change.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ApplyRequest {
+    /// The namespace. Default: `public`.
+    #[serde(default)]
+    #[schemars(example = &"public")]
+    pub namespace: CompactString,
+    /// The configs to create or replace.
+    #[serde(default)]
+    #[schemars(example = example_declarations())]
+    #[schemars(extend("writeOnly" = true))]
+    pub publish: Vec<DeclaredConfig>,
+    /// The configs to remove. They need not exist.
+    #[serde(default)]
+    #[schemars(extend("writeOnly" = true))]
+    pub remove: Vec<PrunedConfig>,
+    /// Accepts contents with invalid syntax.
+    #[serde(default)]
+    pub skip_check: bool,
+    /// Also replaces or removes the configs that were changed since the last apply.
+    #[serde(default)]
+    pub force_conflicts: bool,
+    /// The reason for the change.
+    #[serde(default)]
+    #[schemars(example = &"Release 42")]
+    pub message: CompactString,
+}
+
+fn example_declarations() -> Value {
+    json!([{"dataId": "applied.yaml", "content": "port: 80"}])
+}
+
+/// A config that an apply publishes. Attributes that are left out stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct DeclaredConfig {
+    /// The group. Default: `DEFAULT_GROUP`.
+    #[serde(default)]
+    pub group: CompactString,
+    /// The name of the config.
+    pub data_id: CompactString,
+    /// The new content.
+    pub content: String,
+    /// The format of the content. Default: as before, or by the extension of the name.
+    #[serde(default)]
+    pub format: CompactString,
+    /// What the config is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<CompactString>,
+    /// Its application.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub app: Option<CompactString>,
+    /// The MD5 that the current content must have. Empty: the config must not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_md5: Option<CompactString>,
+}
+
+/// A config that an apply removes.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+pub struct PrunedConfig {
+    /// The group. Default: `DEFAULT_GROUP`.
+    #[serde(default)]
+    pub group: CompactString,
+    /// The name of the config.
+    pub data_id: CompactString,
+    /// The MD5 that the current content must have. Empty: the config must not exist.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub expected_md5: Option<CompactString>,
 }
 
 /// Confirms a new content.

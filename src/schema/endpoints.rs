@@ -144,6 +144,10 @@ pub static LIST_CONFIG_LISTENERS: Endpoint<ConfigParams, ConfigListenerList> =
 pub static CLONE_CONFIGS: Endpoint<CloneRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/configs/clone");
 
+/// Publishes and removes configs declaratively.
+pub static APPLY_CONFIGS: Endpoint<ApplyRequest, ChangeResponse> =
+    Endpoint::post("/roster/v1/configs/apply");
+
 /// Publishes the configs in a zip file.
 pub static IMPORT_CONFIGS: Endpoint<ImportRequest, ImportResponse> =
     Endpoint::post("/roster/v1/configs/import");

@@ -206,13 +206,6 @@ queries! {
             "Only if the content has this MD5. Empty: only if there is none.",
         )
         .secret();
-        declarative: QueryFlag = param(
-            "declarative",
-            "false",
-            "Only if a declarative write gave the config its content, which is then forgotten.",
-        );
-        force_conflicts: QueryFlag =
-            param("forceConflicts", "false", "With `declarative`: whoever wrote the content.");
         message: QueryText =
             param("message", "More time for the bank", "The reason for the change.");
     }

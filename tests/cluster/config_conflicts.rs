@@ -230,29 +230,55 @@ async fn the_node_refuses_a_conflict_that_the_command_has_not_seen() {
     shop.run("config apply repo", 0, &[]).await;
     publish_with_retries(&shop.node, "orders.yaml", "hotfix").await;
 
-    let mut request = json!({
-        "group": "g", "dataId": "orders.yaml", "content": "next", "declarative": true,
-    });
-    let prune = format!("{CONTENT}?group=g&dataId=orders.yaml&declarative=true");
-    for (status, body) in [
-        shop.node
-            .http_with("POST", CONTENT, &request.to_string())
-            .await,
-        shop.node.http("DELETE", &prune).await,
+    let apply = async |request: Value| {
+        let path = "/roster/v1/configs/apply";
+        let (status, body) = shop
+            .node
+            .http_with("POST", path, &request.to_string())
+            .await;
+        (status, serde_json::from_str::<Value>(&body).expect("JSON"))
+    };
+    let declared = |name| json!({"group": "g", "dataId": name, "content": "next"});
+    let (cart, orders) = (declared("cart.yaml"), declared("orders.yaml"));
+    let pruned = json!({"group": "g", "dataId": "orders.yaml"});
+
+    for request in [
+        json!({"publish": [cart, orders]}),
+        json!({"publish": [cart], "remove": [pruned]}),
     ] {
-        let refusal: Value = serde_json::from_str(&body).expect("JSON");
-        assert_eq!(status, 409, "{body}");
-        assert_eq!(refusal["reason"], "apply-conflict");
-        assert_eq!(refusal["details"]["author"], "127.0.0.1");
+        let (status, rejection) = apply(request).await;
+        assert_eq!(status, 409, "{rejection}");
+        assert_eq!(rejection["reason"], "apply-conflict");
+        assert_eq!(rejection["details"]["author"], "127.0.0.1");
     }
 
-    request["grayTag"] = "blue".into();
-    let (status, body) = shop
-        .node
-        .http_with("POST", CONTENT, &request.to_string())
-        .await;
-    assert_eq!(status, 400, "{body}");
+    let gray = json!({"group": "g", "dataId": "orders.yaml", "content": "next", "grayTag": "blue"});
+    let invalid = json!({"group": "g", "dataId": "other.yaml", "content": "a: ["});
+    for second in [gray, invalid, cart.clone()] {
+        let (status, rejection) = apply(json!({"publish": [cart, second]})).await;
+        assert_eq!(status, 400, "{rejection}");
+    }
+
     assert_eq!(shop.content("orders.yaml").await, "hotfix");
+    let target = format!("{CONTENT}?group=g&dataId=cart.yaml");
+    assert_eq!(shop.node.http("GET", &target).await.0, 404);
+}
+
+#[tokio::test]
+async fn all_changes_of_an_apply_share_one_request_id() {
+    let shop = Shop::open().await;
+    for name in ["cart.yaml", "orders.yaml", "stock.yaml"] {
+        shop.commit(name, "pool: 8");
+    }
+    shop.run("config apply repo", 0, &[]).await;
+
+    let list = shop
+        .node
+        .try_get("/roster/v1/configs")
+        .await
+        .expect("a list");
+    let id = |index: usize| list["configs"][index]["requestId"].as_u64().expect("an id");
+    assert_eq!([id(1), id(2)], [id(0); 2]);
 }
 
 #[tokio::test]

@@ -124,6 +124,7 @@ fn needs_of_example(operation: &Described) -> &str {
     }
     if target.starts_with("/roster/v1/configs/clone")
         || target.starts_with("/roster/v1/configs/import")
+        || target.starts_with("/roster/v1/configs/apply?")
     {
         return "write config";
     }

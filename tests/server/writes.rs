@@ -144,6 +144,7 @@ fn cases() -> Vec<Case> {
     });
     let files = [("batch/a", "1"), ("batch/b", "2")];
     let zip = BASE64_STANDARD.encode(zipped(&[("batch/a", "3"), ("batch/b", "4")]));
+    let declared = |name| json!({"group": "batch", "dataId": name, "content": "5"});
     const A: &[&str] = &["naming/a 127.0.0.5:1"];
     const BATCH: &[&str] = &["public:batch:config/a", "public:batch:config/b"];
 
@@ -175,6 +176,7 @@ fn cases() -> Vec<Case> {
         case(Way::Grpc("ConfigRemoveRequest", json!({"dataId": "sdk"})), "removeConfig", &["config/sdk"]),
         case(Way::Http(upload("/nacos/v3/admin/cs/config/import?policy=OVERWRITE", &[], &files)), "importConfigs", BATCH),
         case(native("configs/import", &json!({"content": zip, "overwrite": true})), "importConfigs", BATCH),
+        case(native("configs/apply", &json!({"publish": [declared("a"), declared("b")], "forceConflicts": true})), "applyConfigs", BATCH),
         case(http("DELETE /nacos/v3/admin/cs/config/batch?ids=IDS"), "removeConfigs", BATCH),
 
         // A restore has each kind of value that belongs to a namespace.

@@ -19,7 +19,9 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use compact_str::CompactString;
 use roster_model::{
-    ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, is_apply_conflict, md5_of,
+    ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, is_apply_conflict,
+    limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES},
+    md5_of,
 };
 use roster_ops::configs::{
     archive::{self, ArchiveError, IndexFormat},
@@ -28,22 +30,22 @@ use roster_ops::configs::{
 };
 use roster_process::terminal::{say, warn};
 use roster_schema::{
-    AppliedConfigEntry, AppliedConfigParams, ConfigContentParams, ConfigListParams,
-    ConfigReference, ConfigVersion, EndpointRequest, ErrorCode, NoInput, PlanAction, PlannedChange,
-    PublishRequest, RemoveConfigParams, endpoints,
+    AppliedConfigEntry, AppliedConfigParams, ApplyRequest, ConfigContentParams, ConfigListParams,
+    ConfigReference, ConfigVersion, DeclaredConfig, EndpointRequest, ErrorCode, NoInput,
+    PlanAction, PlannedChange, PrunedConfig, endpoints,
 };
 use serde_json::json;
 
 use super::{ChangeOptions, NO_QUORUM, format_diff, listeners::AwaitedConfig, read};
 use crate::{
-    ApiArgs,
-    cluster_health::lacks_quorum,
-    failure::CommandError,
-    grammar, joined, moment,
-    plan::{check_all, describe_gray_releases},
-    printable, success_if,
-    wrong_names::AllowSimilar,
+    ApiArgs, cluster_health::lacks_quorum, failover::RequestEffect, failure::CommandError, grammar,
+    joined, moment, plan::describe_gray_releases, printable, success_if, wrong_names::AllowSimilar,
 };
+
+/// The most configs in one request, and the most bytes of their contents. The rest of the body is
+/// for their names and attributes.
+const BATCH_CONFIGS: usize = 2_000;
+const BATCH_BYTES: usize = CONFIG_BODY_BYTES / 2;
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
@@ -234,32 +236,27 @@ impl FileChange {
         })
     }
 
-    /// The request that publishes or removes the config, if that still has the MD5 that was seen.
-    fn request(&self, message: &str, force_conflicts: bool) -> EndpointRequest {
-        let Some(content) = &self.content else {
-            return endpoints::REMOVE_CONFIG.request(&RemoveConfigParams {
-                config: self.reference(),
-                expected_md5: self.stored_md5.as_str().into(),
-                declarative: true.into(),
-                force_conflicts: force_conflicts.into(),
-                message: message.into(),
-                ..Default::default()
-            });
-        };
-        endpoints::PUBLISH_CONFIG.request(&PublishRequest {
-            config: self.reference(),
-            content: content.clone(),
-            format: self.attributes.format.name().into(),
-            description: self.attributes.description.clone(),
-            app: self.attributes.app.clone(),
-            expected_md5: Some(self.stored_md5.as_str().into()),
-            declarative: true,
-            force_conflicts,
-            message: message.into(),
-            // `check_changes` has checked the syntax, unless the operator opted out.
-            skip_check: true,
-            ..Default::default()
-        })
+    /// Adds the publication or the removal to `request`, on condition that the config still has the
+    /// MD5 that was seen.
+    fn add_to(&self, request: &mut ApplyRequest) {
+        let (group, data_id) = (self.key.group.clone(), self.key.id.clone());
+        let expected_md5 = Some(self.stored_md5.as_str().into());
+        match &self.content {
+            None => request.remove.push(PrunedConfig {
+                group,
+                data_id,
+                expected_md5,
+            }),
+            Some(content) => request.publish.push(DeclaredConfig {
+                group,
+                data_id,
+                content: content.clone(),
+                format: self.attributes.format.name().into(),
+                description: self.attributes.description.clone(),
+                app: self.attributes.app.clone(),
+                expected_md5,
+            }),
+        }
     }
 
     /// Refuses a file that is blank or too large, that would replace an encrypted config, or that
@@ -617,7 +614,46 @@ impl DirectoryArgs {
         Ok(success_if(plan.changes.is_empty()))
     }
 
-    /// Runs `roster config apply`: makes the configs equal to the files, one by one. Changes
+    /// The request that makes a batch of changes.
+    fn request(
+        &self,
+        batch: &[&FileChange],
+        checks: ApplyChecks,
+        message: &str,
+    ) -> EndpointRequest {
+        let mut request = ApplyRequest {
+            namespace: self.namespace.as_str().into(),
+            // `check_changes` has checked the syntax, unless the operator opted out.
+            skip_check: true,
+            force_conflicts: checks.force_conflicts,
+            message: message.into(),
+            ..ApplyRequest::default()
+        };
+        for change in batch {
+            change.add_to(&mut request);
+        }
+        endpoints::APPLY_CONFIGS.request(&request)
+    }
+
+    /// After a failed apply, adds the changes that were made to `seen`, so that the next apply does
+    /// not take them for somebody else's. Returns a summary for the operator.
+    async fn record_progress(&self, changes: &[FileChange], seen: &mut Md5ByPath) -> String {
+        let Ok(stored) = self.stored_versions().await else {
+            return "some changes may have been made; run `roster config diff`".into();
+        };
+
+        let mut made = 0;
+        for change in changes {
+            let stored_md5 = stored.get(&change.key).map_or("", |version| &version.md5);
+            if stored_md5 == change.new_md5() {
+                seen.insert(change.path(), change.new_md5());
+                made += 1;
+            }
+        }
+        format!("{made} of {} changes were made", changes.len())
+    }
+
+    /// Runs `roster config apply`: makes the configs equal to the files. Changes
     /// nothing unless all files pass [`check_changes`].
     pub(super) async fn apply(
         &self,
@@ -635,19 +671,21 @@ impl DirectoryArgs {
         // An unrecorded config is published as it is, which adds nothing to its history.
         let unrecorded = unchanged.iter().filter(|file| file.is_unrecorded());
         let writes: Vec<&FileChange> = unrecorded.chain(&changes).collect();
-        let requests: Vec<_> = writes
+        let batches = split_into_batches(&writes);
+        let requests = batches
             .iter()
-            .map(|write| write.request(&options.message, checks.force_conflicts))
+            .map(|batch| self.request(batch, checks, &options.message))
             .collect();
+
         // New names are checked before the first change, and not again. Otherwise a mistake would
         // leave half a release, and one new file could be taken for a mistake for another.
         let has_new_names = changes.iter().any(|change| change.stored_md5.is_empty());
-        if has_new_names && !options.plan.dry_run {
-            check_all(&self.target, &requests)
-                .await
-                .context("nothing was changed")?;
-        }
-        let Some(requests) = options.plan.review(&self.target, requests).await? else {
+        let reviewed = if has_new_names || batches.len() > 1 {
+            options.plan.review_all(&self.target, requests).await?
+        } else {
+            options.plan.review(&self.target, requests).await?
+        };
+        let Some(requests) = reviewed else {
             return Ok(ExitCode::SUCCESS);
         };
 
@@ -662,23 +700,22 @@ impl DirectoryArgs {
             options.wait.prepare(&self.target, configs).await?
         };
 
-        let mut made = 0;
-        for (write, request) in writes.into_iter().zip(requests) {
-            let sending = AllowSimilar::GIVEN.around(self.target.send_change(request));
-            if let Err(error) = sending.await {
-                // The next `apply` must not take the changes so far for somebody else's.
+        for request in requests {
+            let endpoint = endpoints::APPLY_CONFIGS;
+            let sending =
+                self.target
+                    .call_encoded(RequestEffect::Change, BATCH_TIMEOUT, endpoint, request);
+            if let Err(error) = AllowSimilar::GIVEN.around(sending).await {
+                let progress = self.record_progress(&changes, &mut stored_md5s).await;
                 save_seen(&seen_file, &stored_md5s);
-                return Err(error.context(format!(
-                    "{made} of {} changes were made, but not {}",
-                    changes.len(),
-                    write.path()
-                )));
+                return Err(error.context(progress));
             }
-
-            let md5 = write.new_md5();
-            made += usize::from(md5 != write.stored_md5);
-            stored_md5s.insert(write.path(), md5);
         }
+        stored_md5s.extend(
+            changes
+                .iter()
+                .map(|change| (change.path(), change.new_md5())),
+        );
         save_seen(&seen_file, &stored_md5s);
 
         let json: Vec<_> = changes.iter().map(FileChange::summary).collect();
@@ -691,6 +728,27 @@ impl DirectoryArgs {
             .until_delivered(&self.target, awaited, None)
             .await
     }
+}
+
+/// Splits changes into batches that each fit into one request.
+fn split_into_batches<'a>(changes: &[&'a FileChange]) -> Vec<Vec<&'a FileChange>> {
+    let mut batches: Vec<Vec<_>> = Vec::new();
+    let mut bytes = 0;
+    for &change in changes {
+        // Escapes can make a content six times as long.
+        let change_bytes = json!(change.content).to_string().len();
+        bytes += change_bytes;
+        match batches.last_mut() {
+            Some(batch) if bytes <= BATCH_BYTES && batch.len() < BATCH_CONFIGS => {
+                batch.push(change)
+            }
+            _ => {
+                batches.push(vec![change]);
+                bytes = change_bytes;
+            }
+        }
+    }
+    batches
 }
 
 /// The report of an `apply` that has made these changes.

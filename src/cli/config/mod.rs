@@ -550,8 +550,6 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
         expected_md5: args.expected_md5,
         base_revision: args.base_revision,
         overwrite: false,
-        declarative: false,
-        force_conflicts: false,
         message: args.change.message.as_str().into(),
     };
     let awaited = config.prepare_wait(&args.change).await?;

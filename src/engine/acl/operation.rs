@@ -351,6 +351,8 @@ operations! {
     ExportConfigs "exportConfigs" Read(Configs);
     /// Creates configs from a zip file.
     ImportConfigs "importConfigs" Write(Configs), Audited;
+    /// Publishes and removes configs, unless that would undo a change since the last apply.
+    ApplyConfigs "applyConfigs" Write(Configs), Audited;
     /// Tells what some changes would do, without making them. Each needs its own permission.
     PlanChanges "planChanges" Login;
     /// Copies configs.

@@ -105,6 +105,17 @@ impl BatchSender {
         Ok(())
     }
 
+    /// Makes changes of configs. Fails if one is rejected, after the others were made.
+    pub async fn apply_without_conflicts(&self, changes: Vec<Proposal>) -> Result<(), BatchError> {
+        let total = changes.len();
+        let (applied, conflicts) = self.apply_all(changes).await?;
+        let Some(key) = conflicts.into_iter().next() else {
+            return Ok(());
+        };
+        let conflict = RegistryError::Config(ConfigError::Changed(key));
+        Err(BatchError::Rejected(applied, total, conflict.into()))
+    }
+
     /// Makes changes of configs. Returns how many were made, and the configs whose precondition
     /// failed. Fails if a change is rejected for another reason.
     async fn apply_all(
@@ -130,7 +141,7 @@ impl BatchSender {
 
 /// The memory that a config takes while it is part of a batch: its compressed content and its
 /// attributes, and its place in the lists of configs and of proposals.
-pub(crate) fn bytes_in_batch(config: &Config) -> usize {
+pub fn bytes_in_batch(config: &Config) -> usize {
     roster_wire::raft::encode(config).len() + size_of::<Config>() + size_of::<Proposal>()
 }
 

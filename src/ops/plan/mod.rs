@@ -20,7 +20,7 @@ use roster_engine::{
 };
 use roster_model::{
     Address, Command, CommittedKey, Config, ConfigKey, ConfigOperation, Fingerprint, Precondition,
-    Proposal, ServiceKey,
+    Proposal, RegistryError, ServiceKey,
 };
 use roster_schema::{
     ChangeAuthor, ConfigVersion, ErrorResponse, MergeOutcome, PlanAction, PlanStep, PlannedChange,
@@ -215,6 +215,14 @@ impl Planner {
         self.diff_bytes_left = 0;
         self.add(change);
         self.steps.pop().unwrap_or_default()
+    }
+
+    /// Applies changes of configs to the copy. Fails with the first rejection.
+    pub fn check(&mut self, proposals: &[Proposal]) -> Result<(), RegistryError> {
+        for proposal in proposals {
+            self.run.propose(proposal.clone())?;
+        }
+        Ok(())
     }
 
     /// Makes each write of a config a compare-and-set on the content that the copy has now. Raft

@@ -195,8 +195,8 @@ async fn plant(node: &Node, admin: &str, [namespace, group, service]: Names, mar
         .await;
     }
     post(
-        "configs/content",
-        json!({"dataId": service, "content": mark, "declarative": true}),
+        "configs/apply",
+        json!({"publish": [{"dataId": service, "content": mark}]}),
     )
     .await;
 }

@@ -101,7 +101,8 @@ async function changeDuringGrayRelease(session) {
 async function rollBackPipeline(session) {
   const { page, dialog } = session;
   const name = "pipeline.yaml";
-  const apply = (pool) => session.publish(name, settings("prod", pool), { declarative: true });
+  const apply = (pool) =>
+    session.node.ask("POST", "/roster/v1/configs/apply", { namespace: session.namespace, publish: [{ dataId: name, content: settings("prod", pool) }] });
   await apply(20);
   await apply(0);
 
