@@ -11,7 +11,7 @@
 //! - Each workload is a subcommand with its own file. `register.rs` is the simplest one: start
 //!   there.
 //! - `session.rs` has what all workloads need, `closed_loop.rs` makes calls as fast as they are
-//!   answered, and `report.rs` prints the results.
+//!   answered, and `report.rs` prints the results. `comparison.rs` alternates between two binaries.
 //! - The gRPC client is in `roster_harness::client`, the HTTP client in `http/`. They share only
 //!   the protobuf envelope with the server, so that they do not repeat its mistakes.
 //!
@@ -24,6 +24,8 @@
 
 mod beat;
 mod closed_loop;
+mod comparison;
+mod configs;
 mod convergence;
 mod fleet;
 mod hold;
@@ -38,6 +40,7 @@ mod register;
 mod report;
 mod scale;
 mod session;
+mod verdict;
 
 use std::{process::ExitCode, time::Duration};
 
@@ -119,6 +122,8 @@ enum Workload {
     /// Write persistent instances through all nodes of --servers, or of a temporary cluster, and
     /// compare with the speed of fdatasync or with another binary
     Persist(persist::PersistWorkload),
+    /// Compare with another binary what it costs to deliver, replicate and apply configs
+    Configs(configs::ConfigsWorkload),
     /// Keep idle connections open, with or without instances, and measure what they cost
     Hold(hold::HoldWorkload),
     /// Fill a temporary node with very many instances and measure what a few changes cost
@@ -138,6 +143,7 @@ impl Workload {
             Self::Push(_) => "push",
             Self::Convergence(_) => "convergence",
             Self::Persist(_) => "persist",
+            Self::Configs(_) => "configs",
             Self::Hold(_) => "hold",
             Self::Scale(_) => "scale",
             Self::Fleet(_) => "fleet",
@@ -145,11 +151,12 @@ impl Workload {
     }
 
     /// Runs this workload against the servers of `session`, or against nodes that it starts itself.
-    /// Returns one result, except that `persist` has one for each number of writers, and `scale`
-    /// and `fleet` have one for each binary.
+    /// Returns one result, except that `persist` has one for each number of writers, and `configs`,
+    /// `scale` and `fleet` have one for each binary.
     async fn run(&self, session: &BenchSession) -> Result<Vec<RunResult>> {
         let run = match self {
             Self::Persist(args) => return persist::run(session, args).await,
+            Self::Configs(args) => return configs::run(session, args).await,
             Self::Scale(args) => return scale::run(session, args).await,
             Self::Fleet(args) => return fleet::run(session, args).await,
             Self::Register(args) => register::run(session, args).await,
@@ -166,7 +173,8 @@ impl Workload {
 }
 
 /// Runs `roster bench`, and prints the report. The exit code is a failure if a call failed, an
-/// answer was wrong, something was lost, or a check of `overload` did not pass.
+/// answer was wrong, something was lost, or a check of `overload` did not pass. It is 3 if the
+/// load generator was the bottleneck.
 pub fn run(args: BenchArgs) -> LocalBoxFuture<'static, Result<ExitCode>> {
     Box::pin(execute(args))
 }
@@ -212,11 +220,12 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
     match workload {
         // Its runs have different loads, so they cannot be compared.
         Workload::Persist(persist) if !persist.is_comparison() => report.ratios.clear(),
+        Workload::Configs(_) => report.goals = configs::GOALS,
         Workload::Scale(_) => report.goals = scale::GOALS,
         _ => {}
     }
     report.print(args.common.json)?;
-    Ok(report.exit_code())
+    Ok(report.verdict().exit_code())
 }
 
 impl CommonBenchArgs {

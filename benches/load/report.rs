@@ -1,7 +1,7 @@
 //! The report of a workload, printed as a table or as JSON. Both contain the same values. A value
 //! that was not measured is missing, not 0.
 
-use std::{process::ExitCode, time::Duration};
+use std::time::Duration;
 
 use comfy_table::{CellAlignment, Table, presets};
 use hdrhistogram::Histogram;
@@ -9,6 +9,8 @@ use roster_harness::client::CallCounters;
 use roster_process::{ResourceUsage, terminal::print};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
+
+use crate::verdict::{GeneratorPace, Verdict};
 
 /// Latencies in microseconds with three digits. The longest is one hour.
 pub type Latencies = Histogram<u64>;
@@ -39,9 +41,25 @@ pub(crate) struct BenchReport {
     /// The values of each later run divided by those of the first run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ratios: Vec<Map<String, Value>>,
-    /// The highest good value of some figures.
+    /// The targets of some figures.
     #[serde(skip)]
-    pub goals: &'static [(&'static str, f64)],
+    pub goals: &'static [(&'static str, Goal)],
+}
+
+#[derive(Serialize)]
+struct JsonReport<'a> {
+    #[serde(flatten)]
+    report: &'a BenchReport,
+    verdict: Verdict,
+}
+
+/// The upper limit that a figure should meet.
+#[derive(Clone, Copy)]
+pub(crate) enum Goal {
+    /// A limit for the figure itself.
+    Value(f64),
+    /// A limit for its ratio to the first run.
+    Ratio(f64),
 }
 
 /// The results of one run. The names of additional figures contain their unit.
@@ -65,6 +83,8 @@ pub struct RunResult {
     heading: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
+    #[serde(skip)]
+    generator: GeneratorPace,
 }
 
 /// Values with names, in the order in which they are printed.
@@ -129,6 +149,7 @@ impl RunResult {
             figures: Figures::default(),
             heading: None,
             notes: tally.notes(),
+            generator: GeneratorPace::OnTime,
         };
 
         if let Some(cpu) = usage.cpu {
@@ -160,6 +181,12 @@ impl RunResult {
         self.wrong += wrong;
         self.lost += lost;
         self.notes.extend_from_slice(notes);
+    }
+
+    /// Makes the run inconclusive, because the load generator was the bottleneck.
+    pub(crate) fn mark_generator_late(&mut self, reason: &str) {
+        self.generator = GeneratorPace::Late;
+        self.notes.push(format!("inconclusive: {reason}"));
     }
 
     /// Adds the operations per second.
@@ -273,7 +300,12 @@ impl BenchReport {
     /// Prints the report as JSON, or as a table followed by the first failures of each run.
     pub(crate) fn print(&self, json: bool) -> anyhow::Result<()> {
         if json {
-            print(format_args!("{}", serde_json::to_string(self)?))?;
+            let verdict = self.verdict();
+            let report = JsonReport {
+                report: self,
+                verdict,
+            };
+            print(format_args!("{}", serde_json::to_string(&report)?))?;
             return Ok(());
         }
         print(format_args!("{}", self.table()))?;
@@ -285,13 +317,10 @@ impl BenchReport {
         Ok(())
     }
 
-    /// A failure if any run had a failed call, a wrong answer or a loss. Missed goals do not count.
-    pub(crate) fn exit_code(&self) -> ExitCode {
-        if self.runs.iter().any(RunResult::failed) {
-            ExitCode::FAILURE
-        } else {
-            ExitCode::SUCCESS
-        }
+    /// The worst verdict of the runs. Missed goals do not count.
+    pub(crate) fn verdict(&self) -> Verdict {
+        let judge = |run: &RunResult| Verdict::judge(run.failed(), run.generator);
+        self.runs.iter().map(judge).max().unwrap_or_default()
     }
 
     /// A table with a row for each value, and columns for the runs, their ratios to the first run,
@@ -351,8 +380,11 @@ impl BenchReport {
             }
         }
 
-        if let Some((_, limit)) = self.goals.iter().find(|(key, _)| *key == name) {
-            row.push(format!("≤ {}", format_value(name, *limit)));
+        if let Some((_, goal)) = self.goals.iter().find(|(key, _)| *key == name) {
+            row.push(match goal {
+                Goal::Value(limit) => format!("≤ {}", format_value(name, *limit)),
+                Goal::Ratio(limit) => format!("≤ {limit:.2} ×"),
+            });
         }
         row
     }
@@ -463,7 +495,7 @@ mod tests {
         assert_eq!(report.ratios[0]["ops"], 0.5);
         assert_eq!(report.ratios[0]["server_cpu_us_per_op"], 4.0);
         assert!(report.ratios[0].get("errors").is_none());
-        assert_eq!(report.exit_code(), ExitCode::SUCCESS);
+        assert_eq!(report.verdict(), Verdict::Passed);
     }
 
     #[test]
@@ -471,9 +503,29 @@ mod tests {
         let tally = CallCounters::default();
         tally.lost("push 3");
         assert_eq!(
-            BenchReport::new("push", vec![run(1, None, &tally)]).exit_code(),
-            ExitCode::FAILURE
+            BenchReport::new("push", vec![run(1, None, &tally)]).verdict(),
+            Verdict::Failed
         );
+    }
+
+    #[test]
+    fn a_late_generator_makes_only_its_own_run_inconclusive() {
+        let good = || run(1, None, &CallCounters::default());
+        let bad = || {
+            let tally = CallCounters::default();
+            tally.wrong("an instance vanished");
+            run(1, None, &tally)
+        };
+        let late = |mut run: RunResult| {
+            run.mark_generator_late("too slow");
+            run
+        };
+        let verdict = |runs| BenchReport::new("fleet", runs).verdict();
+
+        assert_eq!(verdict(vec![late(bad())]), Verdict::Inconclusive);
+        assert_eq!(verdict(vec![good(), late(good())]), Verdict::Inconclusive);
+        assert_eq!(verdict(vec![bad(), late(good())]), Verdict::Failed);
+        assert_eq!(Verdict::Inconclusive.exit_code(), 3.into());
     }
 
     #[test]

@@ -34,8 +34,8 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 const CHUNK: usize = 16 * 1024;
-/// The most chunks of one connection that are on their way.
-const QUEUED_CHUNKS: usize = 64;
+/// By default, the most bytes of one connection that are on their way.
+const BYTES_IN_FLIGHT: usize = 1 << 20;
 /// How long data is delayed if it is "lost" and must be sent again.
 const SENT_AGAIN: Duration = Duration::from_millis(200);
 /// How often the port of a starting node is tried.
@@ -96,6 +96,8 @@ struct ProxyPort {
 pub struct ProxyLinks {
     links: Vec<Vec<ProxyLink>>,
     ports: Mutex<BTreeMap<usize, ProxyPort>>,
+    /// The most chunks of one connection that are on their way.
+    queued_chunks: usize,
     stop: CancellationToken,
 }
 
@@ -103,6 +105,12 @@ impl ProxyLinks {
     /// Creates the links between `nodes` nodes, all without a fault. No traffic passes until
     /// `serve` is called for each node.
     pub fn new(nodes: usize) -> Arc<Self> {
+        Self::with_capacity(nodes, BYTES_IN_FLIGHT)
+    }
+
+    /// Like [`Self::new`], but each direction of a connection holds up to `bytes_in_flight`. A link
+    /// with a delay carries at most that much per delay.
+    pub fn with_capacity(nodes: usize, bytes_in_flight: usize) -> Arc<Self> {
         let link = || ProxyLink {
             condition: watch::Sender::new(LinkCondition::default()),
             held: AtomicU64::new(0),
@@ -113,6 +121,7 @@ impl ProxyLinks {
                 .map(|_| (0..nodes).map(|_| link()).collect())
                 .collect(),
             ports: Mutex::default(),
+            queued_chunks: bytes_in_flight.div_ceil(CHUNK),
             stop: CancellationToken::new(),
         })
     }
@@ -282,7 +291,7 @@ impl ProxyLinks {
         mut write: tcp::OwnedWriteHalf,
     ) {
         let link = &self.links[from][to];
-        let (queue, mut queued) = mpsc::channel(QUEUED_CHUNKS);
+        let (queue, mut queued) = mpsc::channel(self.queued_chunks);
 
         // One half stamps each chunk with its time of arrival.
         let receive = async move {

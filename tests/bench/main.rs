@@ -134,6 +134,7 @@ async fn fleet_has_right_lists_after_each_phase() {
             (1.0..figure("plain_bytes") / 2.0).contains(&figure("wire_bytes")),
             "{phase}: {run}"
         );
+        assert!(figure("generator_max_delay_us") >= 0.0, "{phase}: {run}");
     }
 }
 
@@ -249,6 +250,23 @@ async fn persist_compares_two_binaries() {
         ] {
             assert!(run[figure].as_f64().unwrap() > 0.0, "{figure}: {run}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn configs_compares_two_binaries() {
+    let runs = with_own_nodes("configs --rounds 1 --percent 1", &["--against", ROSTER]).await;
+    for run in runs {
+        for figure in [
+            "cpu_per_listener_20kb_us",
+            "cpu_per_listener_200kb_us",
+            "slow_readers_peak_rss_bytes",
+            "catch_up_us",
+            "apply_us",
+        ] {
+            assert!(run[figure].as_f64().unwrap() > 0.0, "{figure}: {run}");
+        }
+        assert_eq!(run["slow_readers_failed"], 0.0, "{run}");
     }
 }
 

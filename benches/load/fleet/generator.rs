@@ -13,7 +13,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use futures_util::{StreamExt, stream};
-use roster_harness::client::{CallCounters, CallError, NacosClient, PushCallback};
+use roster_harness::client::{CallCounters, CallError, NacosClient, PushCallback, SharedInflater};
 use roster_process::{terminal::print, this_program};
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -26,9 +26,9 @@ use tokio::{
 use super::{
     instance::instance,
     layout::ClientRole,
-    lists::{HeldLists, RunningClients},
+    lists::{HeldLists, PushParser, RunningClients},
 };
-use crate::session::BenchTarget;
+use crate::{session::BenchTarget, verdict::SchedulingProbe};
 
 /// Clients that register, or subscribe, at the same time.
 const STARTING_AT_ONCE: usize = 64;
@@ -63,7 +63,7 @@ pub(super) enum Step {
     ExpectKill { node: usize },
 }
 
-/// The counters of a generator since its start.
+/// The counters of a generator since its start, and its recent scheduling delay.
 #[derive(Default, Serialize, Deserialize)]
 pub(super) struct GeneratorReport {
     /// The lists that its clients have got, in pushes and in the responses to subscriptions.
@@ -76,6 +76,8 @@ pub(super) struct GeneratorReport {
     pub(super) failures: (u64, u64, u64),
     /// The first texts of these failures.
     pub(super) notes: Vec<String>,
+    /// The longest time that a task has waited for a thread, since the previous report.
+    pub(super) max_delay: Duration,
 }
 
 impl GeneratorReport {
@@ -158,6 +160,9 @@ struct Generator<'a> {
     /// The clients that have registered, and are still to subscribe.
     registered: Vec<FleetClient>,
     running: Arc<RunningClients>,
+    inflater: Arc<SharedInflater>,
+    parser: Arc<PushParser>,
+    probe: SchedulingProbe,
     /// Counts wrong and lost lists.
     tally: Arc<CallCounters>,
     /// For each node, counts the traffic and the failures of the connections to it.
@@ -184,6 +189,9 @@ impl<'a> Generator<'a> {
             clients: BTreeMap::new(),
             registered: Vec::new(),
             running: Arc::default(),
+            inflater: Arc::default(),
+            parser: Arc::default(),
+            probe: SchedulingProbe::start(),
             tally: Arc::default(),
             node_tallies: (0..target.size()).map(|_| Arc::default()).collect(),
             killed: None,
@@ -258,10 +266,12 @@ impl<'a> Generator<'a> {
             Some(previous) => previous.lists.clone(),
             None => Arc::new(HeldLists::new(self.running.clone(), self.tally.clone())),
         };
-        let on_push = on_push(lists.clone(), self.tally.clone());
+        let on_push = on_push(self.parser.clone(), lists.clone(), self.tally.clone());
+        let inflater = self.inflater.clone();
 
         async move {
-            let connection = Arc::new(NacosClient::connect(&address, tally, on_push).await?);
+            let connection = NacosClient::connect_in_fleet(&address, inflater, tally, on_push);
+            let connection = Arc::new(connection.await?);
             connection
                 .register(&service_name(service), &instance(number, service))
                 .await?;
@@ -281,7 +291,7 @@ impl<'a> Generator<'a> {
             let connection = self.clients[&client.number].connection.clone();
             async move {
                 for service in client.role.subscribes {
-                    lists.offer(&connection.subscribe(&service_name(service)).await?);
+                    lists.offer(connection.subscribe(&service_name(service)).await?.into());
                 }
                 Ok(())
             }
@@ -312,6 +322,7 @@ impl<'a> Generator<'a> {
     fn report(&self) -> GeneratorReport {
         let mut report = GeneratorReport {
             lists: self.subscriptions,
+            max_delay: self.probe.take_max_delay(),
             ..GeneratorReport::default()
         };
 
@@ -345,9 +356,13 @@ async fn run_all<T: Send + 'static>(
 }
 
 /// The callback that checks each push and stores it in the lists of a client.
-fn on_push(lists: Arc<HeldLists>, tally: Arc<CallCounters>) -> PushCallback {
-    Arc::new(move |push| match push.view() {
-        Ok(list) => lists.offer(&list),
+fn on_push(
+    parser: Arc<PushParser>,
+    lists: Arc<HeldLists>,
+    tally: Arc<CallCounters>,
+) -> PushCallback {
+    Arc::new(move |push| match parser.parse(&push) {
+        Ok(list) => lists.offer(list),
         Err(error) => tally.wrong(&format!("cannot parse a push: {error}")),
     })
 }

@@ -1,7 +1,7 @@
 //! The lists that the clients of the fleet hold, and what is wrong with them.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, HashMap},
     sync::{
         Arc,
         atomic::{AtomicU32, Ordering::SeqCst},
@@ -10,7 +10,11 @@ use std::{
 
 use compact_str::CompactString;
 use parking_lot::{Mutex, RwLock};
-use roster_harness::client::{CallCounters, ListedService};
+use roster_harness::client::{CallCounters, ListedService, ReceivedPush};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// The cache of parsed lists is cleared when it has so many.
+const CACHED_LISTS: usize = 50_000;
 
 /// The numbers of the running clients, by the service that they publish. An instance has the number
 /// of its client as its version.
@@ -51,24 +55,77 @@ impl RunningClients {
     }
 }
 
-/// The sorted numbers of the clients whose instances are in `list`.
-fn client_numbers(list: &ListedService) -> Vec<u32> {
-    // An instance carries the number of its client as its version.
-    let mut numbers: Vec<u32> = list
-        .hosts
-        .iter()
-        .map(|host| host.metadata.version.parse().unwrap_or(u32::MAX))
-        .collect();
-    numbers.sort_unstable();
-    numbers
+/// What the fleet checks of a list.
+pub(super) struct OfferedList {
+    name: CompactString,
+    last_ref_time: i64,
+    /// The sorted numbers of the clients whose instances are in the list.
+    numbers: Arc<[u32]>,
+}
+
+impl From<ListedService> for OfferedList {
+    fn from(list: ListedService) -> Self {
+        // An instance carries the number of its client as its version.
+        let mut numbers: Vec<u32> = list
+            .hosts
+            .iter()
+            .map(|host| host.metadata.version.parse().unwrap_or(u32::MAX))
+            .collect();
+        numbers.sort_unstable();
+        Self {
+            name: list.name,
+            last_ref_time: list.last_ref_time,
+            numbers: numbers.into(),
+        }
+    }
+}
+
+/// Parses the pushes of all clients of a process, and each distinct array of instances only once.
+#[derive(Default)]
+pub(super) struct PushParser {
+    /// The numbers of the clients in a list, by the hash of its JSON array.
+    numbers: Mutex<HashMap<u128, Arc<[u32]>>>,
+}
+
+impl PushParser {
+    /// Parses a push of Roster, in which the instances are the last field.
+    pub(super) fn parse(&self, push: &ReceivedPush) -> serde_json::Result<OfferedList> {
+        const KEY: &[u8] = br#""hosts":"#;
+        let Some(key_start) = push.body.windows(KEY.len()).position(|bytes| bytes == KEY) else {
+            return Ok(push.view()?.into());
+        };
+        let (head, hosts) = push.body.split_at(key_start + KEY.len());
+        let hash = xxh3_128(hosts);
+
+        let cached = self.numbers.lock().get(&hash).cloned();
+        if let Some(numbers) = cached {
+            // The head differs between subscribers, because it has the timestamp.
+            let without_hosts = ReceivedPush {
+                arrived: push.arrived,
+                body: [head, b"[]}}"].concat().into(),
+            };
+            return Ok(OfferedList {
+                numbers,
+                ..without_hosts.view()?.into()
+            });
+        }
+
+        let list = OfferedList::from(push.view()?);
+        let mut cache = self.numbers.lock();
+        if cache.len() >= CACHED_LISTS {
+            cache.clear();
+        }
+        cache.insert(hash, list.numbers.clone());
+        Ok(list)
+    }
 }
 
 /// The newest list of one service that a client has received.
 #[derive(Default)]
 struct HeldList {
     last_ref_time: i64,
-    /// See [`client_numbers`].
-    numbers: Vec<u32>,
+    /// See [`OfferedList::numbers`].
+    numbers: Arc<[u32]>,
 }
 
 /// The lists of one client. They stay when it reconnects.
@@ -90,9 +147,7 @@ impl HeldLists {
 
     /// Stores a received list if it is newer than the held one, as SDKs do. Counts a wrong answer
     /// if the instance of a running client has vanished from it.
-    pub(super) fn offer(&self, offered: &ListedService) {
-        let numbers = client_numbers(offered);
-
+    pub(super) fn offer(&self, offered: OfferedList) {
         let mut lists = self.lists.lock();
         let held = lists.entry(offered.name.clone()).or_default();
         if offered.last_ref_time <= held.last_ref_time {
@@ -101,7 +156,7 @@ impl HeldLists {
 
         let vanished = self
             .running
-            .find_vanished(&offered.name, &held.numbers, &numbers);
+            .find_vanished(&offered.name, &held.numbers, &offered.numbers);
         if let Some(missing) = vanished {
             self.tally.wrong(&format!(
                 "{}: the instance of the running client {missing} vanished",
@@ -109,7 +164,7 @@ impl HeldLists {
             ));
         }
         held.last_ref_time = offered.last_ref_time;
-        held.numbers = numbers;
+        held.numbers = offered.numbers;
     }
 
     /// The first service whose held list does not have exactly the instances of the running
@@ -117,7 +172,7 @@ impl HeldLists {
     pub(super) fn outdated(&self) -> Option<CompactString> {
         let lists = self.lists.lock();
         let running = self.running.by_service.read();
-        let differs = |name, held: &Vec<u32>| !running.get(name).into_iter().flatten().eq(held);
+        let differs = |name, held: &[u32]| !running.get(name).into_iter().flatten().eq(held);
         lists
             .iter()
             .find(|(name, held)| differs(*name, &held.numbers))
@@ -131,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    fn list(last_ref_time: i64, numbers: &[u64]) -> ListedService {
+    fn list(last_ref_time: i64, numbers: &[u64]) -> OfferedList {
         let hosts = numbers
             .iter()
             .map(|number| ClientInstance::new(0, 80, *number).host())
@@ -141,6 +196,26 @@ mod tests {
             last_ref_time,
             hosts,
         }
+        .into()
+    }
+
+    #[test]
+    fn pushes_share_their_instances_and_keep_their_own_timestamps() {
+        let parser = PushParser::default();
+        let parse = |time: i64, version: u32| {
+            let head = format!(r#"{{"serviceInfo":{{"name":"s","lastRefTime":{time},"hosts":"#);
+            let hosts = format!(r#"[{{"metadata":{{"version":"{version}"}}}}]"#);
+            let push = ReceivedPush {
+                arrived: std::time::Instant::now(),
+                body: (head + &hosts + "}}").into(),
+            };
+            parser.parse(&push).unwrap()
+        };
+
+        let [first, same, other] = [parse(1, 7), parse(2, 7), parse(3, 8)];
+        assert!(Arc::ptr_eq(&first.numbers, &same.numbers));
+        assert_eq!((same.last_ref_time, &*same.numbers), (2, &[7][..]));
+        assert_eq!((other.last_ref_time, &*other.numbers), (3, &[8][..]));
     }
 
     #[test]
@@ -151,12 +226,12 @@ mod tests {
         );
         running.by_service.write().insert("s".into(), [1, 2].into());
         let held = HeldLists::new(running, tally.clone());
-        held.offer(&list(1, &[1, 3]));
+        held.offer(list(1, &[1, 3]));
         assert_eq!(held.outdated().as_deref(), Some("s"));
-        held.offer(&list(3, &[2, 1]));
-        held.offer(&list(2, &[]));
+        held.offer(list(3, &[2, 1]));
+        held.offer(list(2, &[]));
         assert_eq!((held.outdated(), tally.failures()), (None, (0, 0, 0)));
-        held.offer(&list(4, &[2]));
+        held.offer(list(4, &[2]));
         assert_eq!(tally.failures(), (0, 1, 0));
     }
 
@@ -169,9 +244,9 @@ mod tests {
         running.by_service.write().insert("s".into(), [1].into());
         running.settle();
         running.by_service.write().insert("s".into(), [1, 2].into());
-        HeldLists::new(running.clone(), tally.clone()).offer(&list(1, &[1]));
+        HeldLists::new(running.clone(), tally.clone()).offer(list(1, &[1]));
         assert_eq!(tally.failures(), (0, 0, 0));
-        HeldLists::new(running, tally.clone()).offer(&list(1, &[2]));
+        HeldLists::new(running, tally.clone()).offer(list(1, &[2]));
         assert_eq!(tally.failures(), (0, 1, 0));
     }
 }

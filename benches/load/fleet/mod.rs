@@ -37,6 +37,9 @@ const CLIENTS_PER_GENERATOR: usize = 15_000;
 /// Each step starts some new instances, waits until all lists have them, stops as many old ones,
 /// and waits again.
 const ROLLING_STEPS: usize = 4;
+/// A longer scheduling delay in a generator makes the run inconclusive. A provider has 2.7 s to
+/// answer a detection request, and the answer passes through several tasks.
+const MAX_GENERATOR_DELAY: Duration = Duration::from_secs(1);
 
 #[derive(clap::Args)]
 pub struct FleetWorkload {
@@ -181,6 +184,11 @@ async fn run_phases(
         run.figure(name, *value);
     }
     run.figure("lock_seconds", fleet.lock_seconds);
+    if let Some((phase, delay)) = fleet.first_late_phase {
+        run.mark_generator_late(&format!(
+            "the load generator was {delay:.1?} late in {phase}. Use fewer --clients, or more cores"
+        ));
+    }
     Ok(run)
 }
 
@@ -199,6 +207,10 @@ struct Fleet<'a> {
     /// For how long the nodes held their locks in all phases so far. Not a number if they do not
     /// say.
     lock_seconds: f64,
+    /// The longest scheduling delay of any generator in the current phase.
+    generator_delay: Duration,
+    /// The first phase in which that delay exceeded [`MAX_GENERATOR_DELAY`], and the delay.
+    first_late_phase: Option<(&'static str, Duration)>,
 }
 
 /// The measurements at the start of a phase.
@@ -231,6 +243,8 @@ impl<'a> Fleet<'a> {
             reports: Vec::new(),
             figures: Vec::new(),
             lock_seconds: 0.0,
+            generator_delay: Duration::ZERO,
+            first_late_phase: None,
         })
     }
 
@@ -245,13 +259,22 @@ impl<'a> Fleet<'a> {
 
     /// Lets all generators perform the same step, and waits for them.
     async fn perform(&mut self, step: &Step) -> Result<()> {
-        self.reports = try_join_all(
+        let reports = try_join_all(
             self.generators
                 .iter_mut()
                 .map(|generator| generator.perform(step)),
         )
         .await?;
+        self.record(reports);
         Ok(())
+    }
+
+    /// Keeps the reports of one step.
+    fn record(&mut self, reports: Vec<GeneratorReport>) {
+        for report in &reports {
+            self.generator_delay = self.generator_delay.max(report.max_delay);
+        }
+        self.reports = reports;
     }
 
     /// Replaces the clients of the largest service in [`ROLLING_STEPS`] steps.
@@ -309,7 +332,8 @@ impl<'a> Fleet<'a> {
         for (generator, clients) in self.generators.iter_mut().zip(by_generator) {
             registrations.push(async move { generator.perform(&Step::Register(clients)).await });
         }
-        try_join_all(registrations).await?;
+        let reports = try_join_all(registrations).await?;
+        self.record(reports);
 
         self.perform(&Step::Subscribe).await
     }
@@ -391,6 +415,12 @@ impl<'a> Fleet<'a> {
         let lock_seconds = totals.lock_seconds - phase.totals.lock_seconds;
         self.lock_seconds += lock_seconds;
 
+        let generator_delay = std::mem::take(&mut self.generator_delay);
+        if generator_delay > MAX_GENERATOR_DELAY {
+            self.first_late_phase
+                .get_or_insert((phase.name, generator_delay));
+        }
+
         let figures = [
             ("seconds", usage.elapsed.as_secs_f64()),
             ("server_cpu_seconds", cpu_seconds),
@@ -401,6 +431,7 @@ impl<'a> Fleet<'a> {
             ("wire_bytes_per_list", per(wire_bytes, lists)),
             ("server_cpu_per_list_us", per(cpu_seconds * 1e6, lists)),
             ("peak_node_rss_bytes", peak as f64),
+            ("generator_max_delay_us", generator_delay.as_micros() as f64),
         ];
         for (name, value) in figures {
             self.figures.push((format!("{}_{name}", phase.name), value));

@@ -172,6 +172,14 @@ pub(crate) fn list(service: &str, healthy_only: bool) -> HttpRequest {
     )
 }
 
+/// The request for the content of a config.
+pub(crate) fn config(group: &str, data_id: &str) -> HttpRequest {
+    let query = Serializer::new(String::new())
+        .extend_pairs([("group", group), ("dataId", data_id)])
+        .finish();
+    ask(Method::GET, "/v1/cs/configs", &query)
+}
+
 /// The request for the state of a Roster node's cluster.
 pub fn cluster() -> HttpRequest {
     HttpRequest {

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
 use hyper::{
     Request, StatusCode,
+    body::Incoming,
     client::conn::http1::{SendRequest, handshake},
     header::{CONTENT_TYPE, HOST},
 };
@@ -20,9 +21,19 @@ use hyper_util::rt::TokioIo;
 use message::{HttpInstance, HttpRequest};
 use roster_harness::client::{CallCounters, CallError, chain};
 use roster_model::ContextPath;
-use tokio::{net::TcpStream, task::JoinSet, time};
+use socket2::SockRef;
+use tokio::{
+    net::{TcpSocket, TcpStream},
+    task::JoinSet,
+    time,
+};
 
 use super::{closed_loop::RunLength, session::BenchSession};
+
+/// The segment size of a slow reader, as on Ethernet. With the 64 kB of the loopback interface, the
+/// server's kernel would buffer megabytes for each connection, and hide the slow reader.
+const SLOW_SEGMENT_BYTES: u32 = 1_460;
+const SLOW_RECEIVE_BUFFER_BYTES: u32 = 32 * 1024;
 
 /// The number of callers, and when the measurement ends.
 #[derive(clap::Args)]
@@ -153,23 +164,30 @@ impl HttpCaller {
         })
     }
 
+    /// Sends the request over a new connection with small buffers, and returns the unread body of
+    /// the response. Fails after the timeout, or if the status is not 200. The node's address must
+    /// be an IPv4 address.
+    pub(crate) async fn start_slow_call(&self, request: HttpRequest) -> Result<Incoming> {
+        let socket = TcpSocket::new_v4()?;
+        socket.set_recv_buffer_size(SLOW_RECEIVE_BUFFER_BYTES)?;
+        SockRef::from(&socket).set_tcp_mss(SLOW_SEGMENT_BYTES)?;
+
+        let call = async {
+            let mut sender = start_http(socket.connect(self.address.parse()?).await?).await?;
+            anyhow::Ok(sender.send_request(self.build_request(request)?).await?)
+        };
+        let response = time::timeout(self.timeout, call).await??;
+        let status = response.status();
+        ensure!(status == StatusCode::OK, "the response has status {status}");
+        Ok(response.into_body())
+    }
+
     /// Opens an HTTP/1.1 connection to the node.
     async fn connect(&self) -> Result<SendRequest<Full<Bytes>>, CallError> {
-        let failed = |error: anyhow::Error| {
+        let connecting = async { start_http(TcpStream::connect(&self.address).await?).await };
+        connecting.await.map_err(|error| {
             CallError::Failed(format!("connect to {}: {}", self.address, chain(error)))
-        };
-        let socket = TcpStream::connect(&self.address)
-            .await
-            .map_err(|error| failed(error.into()))?;
-        socket
-            .set_nodelay(true)
-            .map_err(|error| failed(error.into()))?;
-        let (sender, connection) = handshake(TokioIo::new(socket))
-            .await
-            .map_err(|error| failed(error.into()))?;
-        // This task ends when the sender is dropped. Errors appear at the sender.
-        tokio::spawn(connection);
-        Ok(sender)
+        })
     }
 
     /// Completes a request with the context path, the host, the token and the content type.
@@ -201,6 +219,15 @@ impl HttpCaller {
             ))),
         }
     }
+}
+
+/// Starts HTTP/1.1 on a connected socket.
+async fn start_http(socket: TcpStream) -> Result<SendRequest<Full<Bytes>>> {
+    socket.set_nodelay(true)?;
+    let (sender, connection) = handshake(TokioIo::new(socket)).await?;
+    // This task ends when the sender is dropped. Errors appear at the sender.
+    tokio::spawn(connection);
+    Ok(sender)
 }
 
 /// Sends a request, and reads the whole response.

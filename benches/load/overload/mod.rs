@@ -34,7 +34,10 @@ use self::{
     load::{LoadSample, OpenLoop, RequestMix},
     observer::{OverloadObserver, count_healthy},
 };
-use crate::TemporaryCluster;
+use crate::{
+    TemporaryCluster,
+    verdict::{GeneratorPace, Verdict},
+};
 
 /// Clients that send the base load.
 const BUSY_CLIENTS: usize = 300;
@@ -123,24 +126,17 @@ struct OverloadResult {
 }
 
 impl OverloadResult {
-    /// `passed` if the cluster withstood the overload, and `failed` if not. `invalid` if the
-    /// generator could not keep its rate, so that the result proves nothing.
-    fn verdict(&self) -> &'static str {
-        if self.generator_late {
-            return "invalid";
-        }
-
+    /// Whether the cluster withstood the overload. Inconclusive if the generator could not keep its
+    /// rate.
+    fn verdict(&self) -> Verdict {
         let is_stable = self.missing_instances + self.nodes_down + self.elections == 0;
         let has_goodput = self.cause != OverloadCause::Surge || self.goodput >= 0.8;
         // A reconnect ends the requests of the quiet client too.
         let is_fair = self.cause == OverloadCause::Reconnects
             || self.slowest_quiet_seconds < TIMEOUT.as_secs_f64();
 
-        if is_stable && has_goodput && is_fair && self.recovery_seconds.is_some() {
-            "passed"
-        } else {
-            "failed"
-        }
+        let has_withstood = is_stable && has_goodput && is_fair && self.recovery_seconds.is_some();
+        Verdict::judge(!has_withstood, GeneratorPace::late_if(self.generator_late))
     }
 
     /// Prints the verdict and the figures in one line.
@@ -159,9 +155,9 @@ impl OverloadResult {
         };
 
         print(format_args!(
-            "{:8}{:11}{missing_instances} missing, {nodes_down} down, {elections} elections, \
+            "{:13}{:11}{missing_instances} missing, {nodes_down} down, {elections} elections, \
              quiet client {slowest_quiet_seconds:.2} s, goodput {:.0} %, {recovery}",
-            self.verdict(),
+            self.verdict().name(),
             cause.get_name(),
             self.goodput * 100.0
         ))?;
@@ -550,7 +546,7 @@ async fn wait_for_recovery(loads: &[OpenLoop], normal: Duration) -> Option<f64> 
 
 /// Runs `roster bench overload`: starts a throttled cluster under a base load, and inflicts one
 /// cause of overload after the other. Prints a line for each, or all results as JSON. The exit code
-/// is a failure unless all have passed.
+/// follows the worst verdict.
 pub(crate) async fn run(args: &OverloadWorkload, as_json: bool) -> Result<ExitCode> {
     let mut scenario = OverloadScenario::start(args).await?;
     let base = BaseLoad::start(&scenario).await?;
@@ -567,21 +563,22 @@ pub(crate) async fn run(args: &OverloadWorkload, as_json: bool) -> Result<ExitCo
         results.push(result);
     }
 
-    let failed = results
-        .iter()
-        .filter(|result| result.verdict() != "passed")
-        .count();
+    let verdicts = Vec::from_iter(results.iter().map(OverloadResult::verdict));
+    let worst = verdicts.iter().copied().max().unwrap_or_default();
     if as_json {
-        let report =
-            serde_json::json!({"workload": "overload", "capacity": base.capacity, "runs": results});
+        let report = serde_json::json!({
+            "workload": "overload",
+            "capacity": base.capacity,
+            "runs": results,
+            "verdict": worst,
+        });
         print(format_args!("{report}"))?;
     } else {
-        let passed = results.len() - failed;
-        print(format_args!("{passed} passed, {failed} failed"))?;
+        let counts = [Verdict::Passed, Verdict::Failed, Verdict::Inconclusive].map(|verdict| {
+            let count = verdicts.iter().filter(|other| **other == verdict).count();
+            format!("{count} {}", verdict.name())
+        });
+        print(format_args!("{}", counts.join(", ")))?;
     }
-
-    if failed > 0 {
-        return Ok(ExitCode::FAILURE);
-    }
-    Ok(ExitCode::SUCCESS)
+    Ok(worst.exit_code())
 }

@@ -1,7 +1,6 @@
 //! `roster bench persist --against`: compares the persistent writes and the restarts of two binaries.
 //!
-//! Each scenario starts three new nodes, and makes the same number of writes over gRPC. The binaries
-//! take turns, so that both see the same noise of the machine. Each figure is the median of the rounds.
+//! Each scenario starts three new nodes, and makes the same number of writes over gRPC.
 
 use std::{
     path::{Path, PathBuf},
@@ -12,7 +11,7 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use roster_harness::client::{NacosClient, ignore_pushes};
-use roster_process::{ProcessStats, output_bytes, this_program};
+use roster_process::{ProcessStats, output_bytes};
 
 use super::{
     PersistWorkload, TemporaryCluster,
@@ -22,6 +21,7 @@ use super::{
 };
 use crate::{
     closed_loop::{self, LoopWorker, RunLength},
+    comparison::{Samples, alternate},
     http::instance_cycle::InstanceCycle,
     report::{RunResult, per},
     session::BenchSession,
@@ -70,29 +70,6 @@ enum Scenario {
     LargeState,
 }
 
-/// The values of each figure in all rounds, in the order in which the figures are printed.
-#[derive(Default)]
-struct Samples(Vec<(String, Vec<f64>)>);
-
-impl Samples {
-    fn add(&mut self, name: String, value: f64) {
-        match self.0.iter_mut().find(|(known, _)| *known == name) {
-            Some((_, values)) => values.push(value),
-            None => self.0.push((name, vec![value])),
-        }
-    }
-
-    fn into_medians(self, binary: &Path) -> RunResult {
-        let mut result = RunResult::empty(&binary.display().to_string());
-        for (name, mut values) in self.0 {
-            values.sort_by(f64::total_cmp);
-            let median = values[(values.len() - 1) / 2].midpoint(values[values.len() / 2]);
-            result.figure(&name, median);
-        }
-        result
-    }
-}
-
 /// Returns the medians of `baseline`, and then those of this binary. Fails if any write does, because
 /// the two would not have done the same work.
 pub(super) async fn run(
@@ -101,33 +78,16 @@ pub(super) async fn run(
     baseline: &Path,
 ) -> Result<Vec<RunResult>> {
     let options = &args.comparison;
-    let scenarios = match options.only.as_slice() {
-        [] => Scenario::value_variants(),
-        only => only,
+    let measure = async |binary: &Path, scenario, samples: &mut Samples| {
+        let mut trial = Trial {
+            session: session.next_run(0),
+            cluster: args.start_nodes(binary, &session.target.context)?,
+            percent: options.percent,
+            samples,
+        };
+        trial.run(scenario).await
     };
-    let mut binaries =
-        [baseline.to_owned(), this_program()?].map(|binary| (binary, Samples::default()));
-
-    for round in 0..options.rounds {
-        let order = if round % 2 == 0 { [0, 1] } else { [1, 0] };
-        for &scenario in scenarios {
-            for index in order {
-                let (binary, samples) = &mut binaries[index];
-                let cluster = args.start_nodes(binary, &session.target.context)?;
-                let mut trial = Trial {
-                    session: session.next_run(0),
-                    cluster,
-                    percent: options.percent,
-                    samples,
-                };
-                let measured = trial.run(scenario).await;
-                measured.with_context(|| format!("measuring {}", binary.display()))?;
-            }
-        }
-    }
-
-    let medians = binaries.map(|(binary, samples)| samples.into_medians(&binary));
-    Ok(medians.into())
+    alternate(baseline, options.rounds, &options.only, measure).await
 }
 
 /// One scenario with one binary.

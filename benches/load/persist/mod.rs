@@ -26,6 +26,7 @@ use roster_model::ContextPath;
 use roster_process::{ClusterSize, ProcessStats};
 pub use temporary_cluster::TemporaryCluster;
 use tokio_util::sync::CancellationToken;
+pub(crate) use writers::properties;
 
 use super::{
     closed_loop::{self, LoopWorker, RunLength},

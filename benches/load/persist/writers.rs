@@ -65,7 +65,7 @@ impl LoopWorker for ConfigWriter {
 
 /// At least `bytes` of lines such as `redis.pool.size=cache-4f1a`, the same at each call. Keys repeat
 /// and values do not, so the text compresses to about half, like a properties file.
-pub(super) fn properties(bytes: usize) -> String {
+pub(crate) fn properties(bytes: usize) -> String {
     let mut random = fastrand::Rng::with_seed(1);
     let mut text = String::new();
     while text.len() < bytes {

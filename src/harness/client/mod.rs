@@ -6,7 +6,9 @@
 //! never retries, because that would hide errors.
 
 mod endpoint;
+mod fleet_stream;
 mod flood;
+mod inflater;
 pub mod message;
 mod stream;
 mod tally;
@@ -35,13 +37,17 @@ use tokio_rustls::TlsConnector;
 use tokio_util::io::InspectReader;
 use tonic::transport::{Endpoint, Uri};
 
-use self::message::{ClientAction, ConnectReset, ServerResponse};
 pub use self::{
     endpoint::{AccessToken, EndpointTls, ServerEndpoint},
     flood::flood,
+    inflater::SharedInflater,
     message::{ClientInstance, ListedInstance, ListedService},
     stream::{PushCallback, ReceivedPush, ignore_pushes},
     tally::{CallCounters, CallError, TrafficCounts},
+};
+use self::{
+    fleet_stream::FleetStream,
+    message::{ClientAction, ConnectReset, ServerResponse},
 };
 
 /// The name of clients that imitate no SDK.
@@ -56,10 +62,16 @@ const COMMON_BODY: &[u8] = br#"{"headers":{},"module":"internal"}"#;
 /// it is dropped.
 pub struct NacosClient {
     calls: Arc<UnaryCalls>,
-    stream: PushStream,
+    stream: ClientStream,
     health_checks: JoinHandle<()>,
     signals: Arc<ServerSignals>,
     namespace: CompactString,
+}
+
+/// The stream on which a client gets the server's requests.
+enum ClientStream {
+    Usual(PushStream),
+    Fleet(FleetStream),
 }
 
 /// What the server has asked of a client on the push stream, apart from lists.
@@ -102,14 +114,6 @@ impl NacosClient {
         on_push: PushCallback,
     ) -> Result<Self, CallError> {
         let channel = open_channel(address, Arc::clone(&tally)).await?;
-        let calls = Arc::new(UnaryCalls {
-            channel: channel.clone(),
-            token: address.token.clone(),
-            tally: Arc::clone(&tally),
-            born: Instant::now(),
-            last_call: AtomicU64::new(0),
-        });
-
         let options = HandshakeOptions {
             client_version: agent.to_owned(),
             token: address.token.get(),
@@ -117,14 +121,51 @@ impl NacosClient {
         };
         let signals = Arc::<ServerSignals>::default();
         let on_request = request_handler(Arc::clone(&tally), on_push, Arc::clone(&signals));
-        let on_end = Box::new(move |error: NacosClientError| tally.error(&error.to_string()));
+        let end_tally = Arc::clone(&tally);
+        let on_end = Box::new(move |error: NacosClientError| end_tally.error(&error.to_string()));
         let stream = channel
             .handshake(options, Box::new(on_request), on_end)
             .await;
+        let stream = stream.map(ClientStream::Usual);
+        Self::finish_handshake(address, channel, tally, signals, stream)
+    }
+
+    /// Like [`Self::connect`], for one of thousands of subscribers in this process. The clients
+    /// with the same `inflater` decompress each pushed list only once. This works only with Roster,
+    /// without authentication, and the client cannot listen to configs.
+    pub async fn connect_in_fleet(
+        address: &ServerEndpoint,
+        inflater: Arc<SharedInflater>,
+        tally: Arc<CallCounters>,
+        on_push: PushCallback,
+    ) -> Result<Self, CallError> {
+        let channel = open_channel(address, Arc::clone(&tally)).await?;
+        let signals = Arc::<ServerSignals>::default();
+        let on_request = request_handler(Arc::clone(&tally), on_push, Arc::clone(&signals));
+        let stream = FleetStream::open(&channel, inflater, Arc::clone(&tally), on_request).await;
+        let stream = stream.map(ClientStream::Fleet);
+        Self::finish_handshake(address, channel, tally, signals, stream)
+    }
+
+    /// Creates the client from the result of its handshake, and starts its health checks.
+    fn finish_handshake(
+        address: &ServerEndpoint,
+        channel: NacosChannel,
+        tally: Arc<CallCounters>,
+        signals: Arc<ServerSignals>,
+        stream: Result<ClientStream, NacosClientError>,
+    ) -> Result<Self, CallError> {
         let stream = stream.map_err(|error| {
             CallError::Failed(format!("handshake with {}: {error}", address.uri))
         })?;
 
+        let calls = Arc::new(UnaryCalls {
+            channel,
+            token: address.token.clone(),
+            tally,
+            born: Instant::now(),
+            last_call: AtomicU64::new(0),
+        });
         let health_checks = tokio::spawn(Arc::clone(&calls).keep_alive());
         Ok(Self {
             calls,
@@ -138,7 +179,11 @@ impl NacosClient {
     /// Whether the push stream is open, and the client was not asked to move. If the network is
     /// cut, this stays true until a call fails.
     pub fn is_connected(&self) -> bool {
-        self.stream.is_open() && !self.is_asked_to_move()
+        let is_open = match &self.stream {
+            ClientStream::Usual(stream) => stream.is_open(),
+            ClientStream::Fleet(stream) => stream.is_open(),
+        };
+        is_open && !self.is_asked_to_move()
     }
 
     /// Whether the server has asked the client to connect to another node.
