@@ -324,6 +324,9 @@ mod tests {
         user_of: fn(usize) -> Tenant,
         single_process_users: BTreeSet<Tenant>,
         is_saturated: bool,
+        /// For how long the push that follows each verdict blocks these providers.
+        push_cost: (Millis, Range<usize>),
+        busy_until: Tick,
     }
 
     impl Scene {
@@ -341,6 +344,8 @@ mod tests {
                 user_of: |_| None,
                 single_process_users: BTreeSet::from_iter((providers == 1).then_some(None)),
                 is_saturated: false,
+                push_cost: (0, 0..0),
+                busy_until: Tick(0),
             };
             assert_eq!(scene.pass(20_000, 0..0), [], "nobody is asked at rest");
             scene
@@ -359,7 +364,8 @@ mod tests {
                 };
 
                 for (number, last_message) in self.last_messages.iter_mut().enumerate() {
-                    if !silent.contains(&number) && self.now >= *last_message + 5_000 {
+                    let is_busy = self.now < self.busy_until && self.push_cost.1.contains(&number);
+                    if !silent.contains(&number) && !is_busy && self.now >= *last_message + 5_000 {
                         *last_message = self.now;
                     }
                     scan.last_message = scan.last_message.max(*last_message);
@@ -374,6 +380,11 @@ mod tests {
                     }
                 }
                 let decided = self.detector.scan(self.now, scan);
+                // A subscriber has one push in flight, so verdicts during that push add no work.
+                let changes_lists = decided.iter().any(|(_, action)| *action != Ask);
+                if changes_lists && self.now >= self.busy_until {
+                    self.busy_until = self.now + self.push_cost.0;
+                }
                 actions.extend(decided.into_iter().map(|(_, action)| action));
             }
             actions
@@ -415,6 +426,26 @@ mod tests {
 
         scene.pass(DAMPING_MILLIS, 0..0);
         assert_eq!(scene.pass(8_250, 0..1), [Ask, Suspect]);
+    }
+
+    #[test]
+    fn suspicion_does_not_feed_itself_through_the_pushes_that_it_causes() {
+        for subscribers in [1, 2, 3, 40, 100] {
+            // After 25 s of silence, the node closes a connection.
+            for push_millis in [1_000, 4_000, 9_000, 14_000, 19_000] {
+                let mut scene = Scene::new(100);
+                scene.push_cost = (push_millis, 0..subscribers);
+                let case = format!("{subscribers} subscribers, {push_millis} ms for each push");
+
+                let mut actions = scene.pass(9_000, 0..1);
+                actions.extend(scene.pass(120_000, 0..0));
+                let suspicions = count(&actions, Suspect);
+                let most = subscribers.min(4) * MOST_DOUBLINGS as usize;
+                assert!((1..=most).contains(&suspicions), "{case}: {suspicions}");
+                assert_eq!(count(&actions, Clear), suspicions, "{case}");
+                assert_eq!(scene.pass(2 * DAMPING_MILLIS, 0..0), [], "{case}");
+            }
+        }
     }
 
     #[test]
