@@ -740,7 +740,7 @@ fn split_into_batches<'a>(changes: &[&'a FileChange]) -> Vec<Vec<&'a FileChange>
         bytes += change_bytes;
         match batches.last_mut() {
             Some(batch) if bytes <= BATCH_BYTES && batch.len() < BATCH_CONFIGS => {
-                batch.push(change)
+                batch.push(change);
             }
             _ => {
                 batches.push(vec![change]);

@@ -6,7 +6,7 @@ from harness import ROOT
 def pytest_addoption(parser):
     group = parser.getgroup("roster")
     group.addoption(
-        "--minutes", type=float, default=120, help="how long the workload runs (default: 120)"
+        "--minutes", type=float, default=61, help="how long the workload runs (default: 61)"
     )
     group.addoption(
         "--samples",

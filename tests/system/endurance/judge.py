@@ -2,7 +2,10 @@
 
 The first half of a run fills the bounded stores of a node. After that nothing may grow: the heap is
 judged by its slope in the second half, and the other resources by comparing the last quarter with
-the third. docs/development/testing.md lists these stores.
+the third. Resident memory is also compared between the last two thirds.
+
+Times are in workload time, which runs faster than real time (`SPEED` in workload.py).
+docs/development/testing.md lists these stores.
 """
 
 import itertools
@@ -60,6 +63,8 @@ TOLERANCES = {
     "roster_raft_keys": 40,
     "roster_distro_records": 400,
 }
+# By which share the median of resident memory in the last third may exceed that of the second.
+MOST_MEMORY_GROWTH = 0.03
 # sled and tokio add threads to their pools when the machine is slow. The allocator holds about
 # this much free memory for each. The number of threads has its own tolerance.
 THREAD_MEMORY = 2 * MIB
@@ -96,7 +101,7 @@ def problems(samples):
         yield "the run has not ended"
     yield from exceeded_caps(samples)
 
-    parts = quarters(samples)
+    parts = split(samples, 4)
     if min(map(len, parts)) < FEWEST_SAMPLES or parts[-1][-1]["seconds"] < SHORTEST_RUN:
         yield "too few samples to tell filling from leaking, which takes two hours"
         return
@@ -106,6 +111,16 @@ def problems(samples):
     yield from missing_work("last quarter", parts[3][0], parts[3][-1])
     yield from heap_growth(parts[2], parts[3])
     yield from growth(parts[2], parts[3])
+    for node, (old, new) in enumerate(memory_medians(samples), 1):
+        if new > old * (1 + MOST_MEMORY_GROWTH):
+            yield f"node {node}: the median of resident memory rose by {new / old - 1:.1%}"
+
+
+def memory_medians(samples):
+    """For each node, the medians of resident memory in the second and in the last third."""
+    _, *thirds = split(samples, 3)
+    for index in range(len(samples[0]["nodes"])):
+        yield [statistics.median(s["nodes"][index]["memory"] for s in third) for third in thirds]
 
 
 def heap_growth(earlier, later):
@@ -169,12 +184,12 @@ def missing_work(period, first, last):
         yield f"{period}: {failures} applications failed"
 
 
-def quarters(samples):
-    """The samples under load, in four parts of equal duration."""
+def split(samples, count):
+    """The samples under load, in `count` parts of equal duration."""
     loaded = [sample for sample in samples if sample["phase"] == "load"]
-    parts = [[], [], [], []]
+    parts = [[] for _ in range(count)]
     for sample in loaded:
-        parts[min(3, int(4 * sample["seconds"] / loaded[-1]["seconds"]))].append(sample)
+        parts[min(count - 1, int(count * sample["seconds"] / loaded[-1]["seconds"]))].append(sample)
     return parts
 
 
@@ -229,9 +244,12 @@ def print_trends(parts):
 
 def main(path):
     samples = [json.loads(line) for line in Path(path).read_text().splitlines()]
-    parts = quarters(samples)
+    parts = split(samples, 4)
     if min(map(len, parts)) >= WINDOWS:
         print_trends(parts)
+        print("The median of resident memory in the second and in the last third:")
+        for node, (old, new) in enumerate(memory_medians(samples), 1):
+            print(f"node {node} {old / MIB:8.1f} MiB {new / MIB:8.1f} MiB {new / old - 1:+8.1%}")
     print(f"The work in {samples[-1]['seconds']:.0f} s: {samples[-1]['work']}")
 
     reasons = [f"failed: {problem}" for problem in problems(samples)]

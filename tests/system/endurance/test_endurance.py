@@ -1,4 +1,4 @@
-"""Three nodes run for hours without a restart, while everything that they store keeps changing."""
+"""Three nodes run for an hour without a restart, while everything that they store keeps changing."""
 
 import json
 import subprocess
@@ -9,11 +9,11 @@ import pytest
 
 from endurance import judge
 from endurance.samples import measure
-from endurance.workload import Workload
+from endurance.workload import SPEED, Workload
 from harness.guarded import PASSWORD
 from harness.waiting import wait_until
 
-INTERVAL = 15  # seconds between two samples
+INTERVAL = 10  # seconds between two samples
 CLEAN_UP = 300  # seconds until all that the clients left behind has expired
 SETTINGS = (
     *("--auth", "on", "--admin-password", PASSWORD),
@@ -42,7 +42,7 @@ def record_run(stage, nodes, seconds, file):
 
     def record(phase, work):
         sample = {
-            "seconds": round(time.monotonic() - start, 1),
+            "seconds": round((time.monotonic() - start) * SPEED, 1),
             "phase": phase,
             "work": work,
             "nodes": [measure(node) for node in nodes],

@@ -43,7 +43,7 @@ def test_the_heap_is_judged_by_its_slope(samples, megabytes, has_grown):
     for sample in samples:
         sample["nodes"][1][HEAP] += megabytes * MIB * sample["seconds"] / 3600
 
-    second_half = judge.quarters(samples)[2:]
+    second_half = judge.split(samples, 4)[2:]
     assert judge.slope(second_half, 1, HEAP) / MIB == pytest.approx(megabytes, abs=0.01)
     assert ("node 2: the heap grew" in verdict(samples)) == has_grown
 
@@ -63,6 +63,13 @@ def test_threads_that_start_within_the_last_quarter_fail(samples):
     for sample in samples[400:]:
         sample["nodes"][0]["threads"] += 20
     assert "node 1: threads grew" in verdict(samples)
+
+
+@pytest.mark.parametrize(("factor", "has_grown"), [(1.01, False), (1.05, True)])
+def test_resident_memory_is_compared_between_the_last_two_thirds(samples, factor, has_grown):
+    for sample in samples[320:]:
+        sample["nodes"][2]["memory"] *= factor
+    assert ("node 3: the median of resident memory rose" in verdict(samples)) == has_grown
 
 
 @pytest.mark.parametrize("minute", [74, 88])

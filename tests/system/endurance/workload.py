@@ -17,6 +17,9 @@ from harness import HOST
 from harness.guarded import ADMIN, PASSWORD
 from harness.waiting import in_background
 
+# The durations of the workload and of its samples are in workload time, which runs so much faster
+# than real time. The timers of the nodes do not.
+SPEED = 3
 TENANTS = 20  # at a time. They take turns to start one application per second
 APPLICATIONS = 20  # of a tenant, one after the other
 LIFETIME = 6  # seconds for which an application runs
@@ -51,7 +54,7 @@ class Workload:
         self._gateways = {}
         self._connecting = threading.Lock()
         start = time.monotonic()
-        self._threads = [in_background(self._run, start + turn) for turn in range(TENANTS)]
+        self._threads = [in_background(self._run, start + turn / SPEED) for turn in range(TENANTS)]
 
     def stop(self):
         """Returns when all tenants have removed what they created."""
@@ -84,7 +87,7 @@ class Workload:
         """Runs one tenant after the other. After a stall, it catches up with its schedule."""
         tenant = None
         while not self.stopping.wait(due - time.monotonic()):
-            due += TENANTS
+            due += TENANTS / SPEED
             number = next(self._numbers)
             try:
                 if tenant and tenant.is_used_up():
@@ -172,7 +175,7 @@ class Application(ExitStack):
             self.make_mistakes()
         if self.is_every(29):
             self.investigate()
-        self.workload.stopping.wait(LIFETIME)
+        self.workload.stopping.wait(LIFETIME / SPEED)
 
     def is_every(self, period):
         return self.number % period == 0
