@@ -16,7 +16,7 @@ use axum::{
 };
 use http_body_util::BodyExt;
 use hyper::{
-    HeaderMap, Request, Response, Version,
+    HeaderMap, Request, Response, StatusCode, Version,
     body::Incoming,
     header::{self, HeaderValue},
     service::service_fn,
@@ -380,7 +380,10 @@ impl App {
             Some(cors) => cors.layer(service).oneshot(request).await,
         };
 
-        if must_close {
+        // The idle connection of a rejected long poll would take memory from the admitted ones.
+        let is_rejected = response.status() == StatusCode::SERVICE_UNAVAILABLE
+            && shared.connection.memory().is_at_stream_limit();
+        if must_close || (is_http1 && is_rejected) {
             response
                 .headers_mut()
                 .insert(header::CONNECTION, HeaderValue::from_static("close"));

@@ -9,14 +9,18 @@ use roster_model::{ChangedBy, CommittedValue, Config, ConfigAttributes, ConfigKe
 use roster_test_support::metric;
 use roster_wire::raft::encode_values;
 use serde_json::{Value, json};
-use tokio::time::timeout;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
+    time::timeout,
+};
 
 use crate::support::{
     DEADLINE, EmbeddedNode, Node, Session,
     auth::{ADMIN, ask, auth_on, call_signed, done, log_in, post_json, read, signed, user},
     eventually,
-    flood::{Flood, OpenRequest},
-    instance, named, parsed, skip_time,
+    flood::{FORM, Flood, OpenRequest},
+    instance, named, parsed, skip_time, until,
 };
 
 /// Starts a node with 8 MiB for its clients. Returns the tokens of the admin and of a tenant.
@@ -79,6 +83,40 @@ async fn unfinished_logins_are_shed_and_an_sdk_at_their_address_connects() {
     log_in(&node, "tenant", "pw").await;
     register(&node, &tenant).await;
     assert_eq!(provider.stream.end(), None);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn unfinished_logins_are_shed_also_on_the_connections_of_a_user() {
+    let node = EmbeddedNode::start_with(|raw| {
+        auth_on(raw);
+        raw.max_inflight_bytes = "8MiB".parse().ok();
+        raw.trusted_proxies = "127.0.0.1/32".parse().ok();
+    })
+    .await;
+    let admin = log_in(&node, "nacos", ADMIN).await;
+
+    // Each address may reserve 512 KiB. Their user has room for all of these requests.
+    let mut floods = Vec::new();
+    for host in 1..=10 {
+        let mut login = OpenRequest::unfinished_login();
+        login.body = vec![b'x'; 60_000].into();
+        login
+            .headers
+            .push(("x-forwarded-for", format!("10.0.0.{host}")));
+
+        let mut flood = Flood::connect(node.http_port()).await;
+        flood.send(&OpenRequest::get("/roster/v1/cluster", &admin));
+        flood.next_response().await.expect("open");
+        for _ in 0..8 {
+            flood.send(&login);
+        }
+        floods.push(flood);
+    }
+    eventually("the logins are shed", async || {
+        floods.iter().any(Flood::is_closed)
+    })
+    .await;
     node.stop().await;
 }
 
@@ -207,6 +245,66 @@ async fn long_polls_stop_at_their_limit_and_starve_no_request_of_their_user() {
     );
     register(&node, &tenant).await;
     publish_and_read_40_kb(&node, &tenant).await;
+    node.stop().await;
+}
+
+/// Sends a long poll over a new HTTP/1.1 connection.
+async fn long_poll_over_http1(node: &Node) -> TcpStream {
+    let body = "Listening-Configs=absent%02g%02%01";
+    let request = format!(
+        "POST /nacos/v1/cs/configs/listener HTTP/1.1\r\nHost: 127.0.0.1\r\n\
+         Long-Pulling-Timeout: 120000\r\nContent-Type: {FORM}\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    let socket = TcpStream::connect(("127.0.0.1", node.http_port())).await;
+    let mut socket = socket.expect("accepted");
+    socket.write_all(request.as_bytes()).await.expect("sent");
+    socket
+}
+
+/// Opens long polls until they take `ratio` of their limit, each on its own connection.
+async fn long_poll_fleet(node: &Node, ratio: f64) -> Vec<Flood> {
+    let mut fleet = Vec::new();
+    let mut level = 0.0;
+    while level < ratio {
+        fleet.push(Flood::of(node.http_port(), &OpenRequest::long_poll(""), 1).await);
+        let before = level;
+        level = until("the poll waits", DEADLINE, async || {
+            Some(usage(node, "stream-memory").await).filter(|level| *level > before)
+        })
+        .await;
+    }
+    fleet
+}
+
+#[tokio::test]
+async fn a_fleet_with_long_polls_fits_and_outlasts_rejected_polls_and_idle_connections() {
+    let node = EmbeddedNode::start_with(|raw| raw.max_inflight_bytes = "4MiB".parse().ok()).await;
+
+    // The documented 4,700 clients, for a 128th of the default.
+    let fleet = long_poll_fleet(&node, 0.95).await;
+    assert!(fleet.len() >= 4_700 / 128 - 1, "{}", fleet.len());
+
+    // Idle connections lower the limit for new polls, well below what the fleet has.
+    let mut idle = Vec::new();
+    for _ in 0..6 {
+        let request = OpenRequest::get("/nacos/v1/ns/instance/list?serviceName=a", "");
+        let mut flood = Flood::with_window(node.http_port(), 10_000).await;
+        flood.send(&request);
+        flood.next_response().await.expect("open");
+        idle.push(flood);
+    }
+    for _ in 0..20 {
+        let mut response = String::new();
+        let mut socket = long_poll_over_http1(&node).await;
+        let closed = timeout(DEADLINE, socket.read_to_string(&mut response)).await;
+        closed.expect("the node closes it").expect("is read");
+        assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+        assert!(response.contains("connection: close"), "{response}");
+    }
+
+    assert!(limit_findings(&node, "").await.contains("stream-memory"));
+    assert!(!fleet.iter().any(Flood::is_closed));
     node.stop().await;
 }
 

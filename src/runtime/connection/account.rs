@@ -3,9 +3,12 @@
 //! Requests only change counters. The task of the connection passes their sum to the [`Ledger`]
 //! after each poll, so a request that is answered at once never takes the node's lock for it.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+use std::{
+    collections::HashMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use compact_str::CompactString;
@@ -17,7 +20,7 @@ use tokio::sync::{Notify, futures::Notified};
 use super::ledger::Ledger;
 use super::{
     budget::{Budget, BudgetError},
-    ledger::{MemoryClass, Usage},
+    ledger::{MemoryClass, Usage, replace_usage},
 };
 use crate::QuotaKey;
 
@@ -72,8 +75,26 @@ pub(super) struct AccountState {
     pub(super) charged: Usage,
     /// The bytes of all reservations, for the limit of the connection.
     pub(super) reserved: usize,
-    /// Those that shedding can free.
-    pub(super) sheddable: Usage,
+    /// The reservations that shedding can free, by their caller, which need not be `payer`.
+    sheddable: HashMap<QuotaKey, Usage>,
+}
+
+impl AccountState {
+    /// Replaces a reservation of `caller` that shedding can free.
+    pub(super) fn replace_sheddable(&mut self, caller: &QuotaKey, before: Usage, after: Usage) {
+        replace_usage(&mut self.sheddable, caller, before, after);
+    }
+
+    /// The memory that closing the connection would free for the callers that match.
+    pub(super) fn held_by(&self, matches: impl Fn(&QuotaKey) -> bool) -> Usage {
+        let mut held = Usage::default();
+        for (caller, usage) in self.sheddable.iter().chain([(&self.payer, &self.charged)]) {
+            if matches(caller) {
+                held.replace(Usage::default(), *usage);
+            }
+        }
+        held
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,7 +137,7 @@ impl MemoryAccount {
                 input: 0,
                 charged: Usage::default(),
                 reserved: 0,
-                sheddable: Usage::default(),
+                sheddable: HashMap::new(),
             }),
             shed: Notify::new(),
         };
@@ -147,6 +168,14 @@ impl MemoryAccount {
         }
         budget.check(&state.payer, MemoryClass::Streams, STREAM_BYTES)?;
         Ok(self.open(OpenKind::Stream))
+    }
+
+    /// Whether [`Self::begin_stream`] would fail.
+    pub fn is_at_stream_limit(&self) -> bool {
+        let state = self.state.lock();
+        let ledger = self.budget.ledger.lock();
+        let (held, limit) = ledger.level(&state.payer, MemoryClass::Streams);
+        state.is_surplus || held + STREAM_BYTES > limit
     }
 
     fn open(self: &Arc<Self>, kind: OpenKind) -> OpenGuard {

@@ -115,7 +115,8 @@ impl Budget {
 pub(super) enum Purpose {
     /// A message that the node receives or sends.
     Transfer,
-    /// What a request has become. Shedding leaves it alone, because it may be half done.
+    /// What a request has become. Shedding leaves it alone, because a change may be half done.
+    /// Unauthenticated callers make no changes.
     Work,
     /// The names and buffers of a long poll or a stream.
     Stream,
@@ -163,14 +164,15 @@ impl ReservedBytes {
             return Err(budget.reject(&ledger, class));
         }
         let before = Usage::of(class, self.for_caller);
-        ledger.replace(&self.caller, before, Usage::of(class, for_caller));
+        let after = Usage::of(class, for_caller);
+        ledger.replace(&self.caller, before, after);
         if ledger.is_unauthenticated_exceeded() {
             budget.shortage.notify_one();
         }
 
         state.reserved = reserved;
-        if self.purpose != Purpose::Work {
-            state.sheddable[class] = state.sheddable[class] - self.for_caller + for_caller;
+        if self.purpose != Purpose::Work || matches!(self.caller, QuotaKey::Anonymous(_)) {
+            state.replace_sheddable(&self.caller, before, after);
         }
         (self.for_connection, self.for_caller) = (for_connection, for_caller);
         Ok(())

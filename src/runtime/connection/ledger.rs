@@ -44,11 +44,11 @@ impl Usage {
         self.0.iter().sum()
     }
 
-    fn long_lived(self) -> usize {
+    pub(super) fn long_lived(self) -> usize {
         self[MemoryClass::Connections] + self[MemoryClass::Streams]
     }
 
-    fn replace(&mut self, before: Self, after: Self) {
+    pub(super) fn replace(&mut self, before: Self, after: Self) {
         for (index, bytes) in self.0.iter_mut().enumerate() {
             *bytes = *bytes + after.0[index] - before.0[index];
         }
@@ -66,6 +66,20 @@ impl Index<MemoryClass> for Usage {
 impl IndexMut<MemoryClass> for Usage {
     fn index_mut(&mut self, class: MemoryClass) -> &mut usize {
         &mut self.0[class as usize]
+    }
+}
+
+/// Replaces a part of the usage of `caller`, and removes its entry if nothing is left.
+pub(super) fn replace_usage(
+    by_caller: &mut HashMap<QuotaKey, Usage>,
+    caller: &QuotaKey,
+    before: Usage,
+    after: Usage,
+) {
+    let held = by_caller.entry(caller.clone()).or_default();
+    held.replace(before, after);
+    if held.sum() == 0 {
+        by_caller.remove(caller);
     }
 }
 
@@ -95,12 +109,7 @@ impl Ledger {
             _ => &mut self.authenticated,
         };
         total.replace(before, after);
-
-        let held = self.by_caller.entry(caller.clone()).or_default();
-        held.replace(before, after);
-        if held.sum() == 0 {
-            self.by_caller.remove(caller);
-        }
+        replace_usage(&mut self.by_caller, caller, before, after);
     }
 
     pub(super) fn held(&self, caller: &QuotaKey) -> Usage {
@@ -116,8 +125,7 @@ impl Ledger {
             return (own[class] + free).min(self.largest_message(caller, class));
         }
 
-        let others = self.authenticated.long_lived() - own.long_lived();
-        let long_lived = share(self.capacity - self.capacity / 8, others);
+        let (_, long_lived) = self.long_lived_level(caller);
         match class {
             MemoryClass::Connections => long_lived.saturating_sub(own[MemoryClass::Streams]),
             // The rest is for further connections of the same user.
@@ -129,6 +137,13 @@ impl Ledger {
                 share(self.capacity, self.authenticated.sum() - own[class]).max(minimum)
             }
         }
+    }
+
+    /// What an authenticated `caller` holds in connections and streams together, and its share.
+    pub(super) fn long_lived_level(&self, caller: &QuotaKey) -> (usize, usize) {
+        let own = self.held(caller).long_lived();
+        let others = self.authenticated.long_lived() - own;
+        (own, share(self.capacity - self.capacity / 8, others))
     }
 
     /// The most that one message counts with. So even a larger one passes on a quiet node.

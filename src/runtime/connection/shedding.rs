@@ -66,16 +66,25 @@ impl Connections {
         }
 
         let now = self.runtime().clock().tick();
+        let is_unauthenticated = |caller: &QuotaKey| matches!(caller, QuotaKey::Anonymous(_));
         let mut candidates = Vec::new();
         for connection in self.transports() {
-            let state = connection.memory.state.lock();
-            if let QuotaKey::Anonymous(_) = state.payer {
-                let bytes = state.charged.sum() + state.sheddable.sum();
+            let held = connection.memory.state.lock().held_by(is_unauthenticated);
+            if held.sum() == 0 {
+                continue;
+            }
+            if self.is_provider(&connection) {
+                self.shed_connection(&connection);
+            } else {
+                let address = QuotaKey::Anonymous(connection.peer.ip().into());
                 let age = now.since(connection.accepted);
-                candidates.push((state.payer.clone(), bytes, age, connection.clone()));
+                candidates.push((address, held.sum(), age, connection));
             }
         }
-        self.shed(order_unauthenticated(candidates), excess(held, limit));
+
+        // Only memory that closing frees counts. New connections must not pay for the rest.
+        let closable = candidates.iter().map(|(_, bytes, ..)| bytes).sum();
+        self.shed(order_unauthenticated(candidates), excess(closable, limit));
     }
 
     fn shed_largest_holder(&self, class: MemoryClass) {
@@ -89,11 +98,18 @@ impl Connections {
         };
         // Rejections keep a holder near its limit, and disturb it less. Only idle connections are
         // worth closing before that.
-        let threshold = match class {
-            MemoryClass::Connections => limit - limit / 8,
-            MemoryClass::Streams | MemoryClass::Requests => limit + limit / 8,
+        let to_free = match class {
+            MemoryClass::Connections => excess(held, limit),
+            // The limit for new streams falls with each connection. Open streams may stay for as
+            // long as both fit.
+            MemoryClass::Streams => {
+                let (held, share) = self.budget.ledger.lock().long_lived_level(&holder);
+                held.saturating_sub(share)
+            }
+            MemoryClass::Requests if held > limit + limit / 8 => excess(held, limit),
+            MemoryClass::Requests => 0,
         };
-        if held <= threshold {
+        if to_free == 0 {
             return;
         }
 
@@ -101,37 +117,56 @@ impl Connections {
         for connection in self.transports() {
             let is_client = connection.is_registered();
             let state = connection.memory.state.lock();
-            let is_busy = state.charged.sum() > state.charged[MemoryClass::Connections];
-            let is_spared = class == MemoryClass::Connections && (is_client || is_busy);
-            if state.payer == holder && !is_spared {
-                let bytes = state.charged[class] + state.sheddable[class];
-                candidates.push((bytes, connection.clone()));
+            let held = state.held_by(|caller| *caller == holder);
+            let is_idle =
+                !is_client && state.charged.sum() == state.charged[MemoryClass::Connections];
+            let bytes = match class {
+                MemoryClass::Connections if is_idle => held[class],
+                MemoryClass::Streams if is_idle || held[class] > 0 => held.long_lived(),
+                MemoryClass::Requests => held[class],
+                MemoryClass::Connections | MemoryClass::Streams => 0,
+            };
+            if bytes > 0 {
+                candidates.push((is_idle, bytes, connection.clone()));
             }
         }
-        candidates.sort_by_key(|(bytes, connection)| (Reverse(*bytes), connection.accepted));
+        candidates.sort_by_key(|(is_idle, bytes, connection)| {
+            (Reverse((*is_idle, *bytes)), connection.accepted)
+        });
 
         // If the memory is in work that cannot be shed, the holder's ordinary requests must stay.
-        let sheddable: usize = candidates.iter().map(|(bytes, _)| bytes).sum();
+        let sheddable: usize = candidates.iter().map(|(_, bytes, _)| bytes).sum();
         let most = sheddable.saturating_sub(self.settings().node_budget / 16);
-        self.shed(candidates, excess(held, limit).min(most));
+        let candidates = candidates
+            .into_iter()
+            .map(|(_, bytes, connection)| (bytes, connection));
+        self.shed(candidates.collect(), to_free.min(most));
     }
 
     /// Sheds the first `candidates`, each with its bytes, until `excess` bytes are free.
     fn shed(&self, candidates: Vec<(usize, Arc<Connection>)>, mut excess: usize) {
-        let views = self.runtime().reader().views();
         for (bytes, connection) in candidates {
             if excess == 0 {
                 return;
             }
             excess = excess.saturating_sub(bytes);
-
-            ::metrics::counter!(names::SHED_CONNECTIONS).increment(1);
-            if views.count_publications(connection.id()) > 0 {
-                connection.memory.shed_requests();
-            } else {
-                self.close(&connection, CloseReason::MemoryLimit);
-            }
+            self.shed_connection(&connection);
         }
+    }
+
+    /// Closes a connection. If it has registered instances, only ends its unfinished requests.
+    fn shed_connection(&self, connection: &Connection) {
+        ::metrics::counter!(names::SHED_CONNECTIONS).increment(1);
+        if self.is_provider(connection) {
+            connection.memory.shed_requests();
+        } else {
+            self.close(connection, CloseReason::MemoryLimit);
+        }
+    }
+
+    fn is_provider(&self, connection: &Connection) -> bool {
+        let views = self.runtime().reader().views();
+        views.count_publications(connection.id()) > 0
     }
 }
 
