@@ -419,6 +419,33 @@ async fn the_connections_of_a_user_without_permissions_are_limited() {
 }
 
 #[tokio::test]
+async fn a_connection_without_a_login_is_exempt_only_once_it_subscribes() {
+    let node = EmbeddedNode::start_with(|raw| {
+        auth_on(raw);
+        raw.anonymous_namespaces = "public".parse().ok();
+        raw.max_inflight_bytes = "8MiB".parse().ok();
+    })
+    .await;
+    let session = Session::connect(&node).await;
+
+    let answer = call_signed(
+        &session,
+        "ServiceQueryRequest",
+        &named("orders", json!({})),
+        "",
+    )
+    .await;
+    assert_eq!(answer["errorCode"], 0, "{answer}");
+    let charged = usage(&node, "connection-memory").await;
+
+    let subscribe = named("orders", json!({"subscribe": true}));
+    let answer = call_signed(&session, "SubscribeServiceRequest", &subscribe, "").await;
+    assert_eq!(answer["errorCode"], 0, "{answer}");
+    assert!(usage(&node, "connection-memory").await < charged);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn guesses_at_a_password_are_audited_among_many_failed_logins() {
     let (node, admin, _) = start().await;
     // No password is that long, so the node hashes none.

@@ -107,7 +107,7 @@ impl UnaryService {
             app: header_of(payload, APP),
             compression,
         };
-        charge_connection(connection, &principal);
+        charge_connection(connection, &principal, || is_permitted_user(&principal));
         let memory = memory.and_then(|arrived| reserve_decoded(arrived, body_of(payload), &caller));
         let mut answer = if let Err(error) = memory {
             Err(overloaded(kind, connection, error))
@@ -309,7 +309,13 @@ impl UnaryService {
                 Err(unknown) => return Err(RequestError::for_caller(400, unknown.to_string())),
             }
         }
-        self.perform(request, caller).await
+
+        let is_anonymous_sdk = caller.principal.is_anonymous() && needs_connection(&request);
+        let response = self.perform(request, caller).await?;
+        if is_anonymous_sdk {
+            charge_connection(connection, caller.principal, || true);
+        }
+        Ok(response)
     }
 
     /// Registers or deregisters a persistent instance through Raft, and returns the body of the
@@ -610,12 +616,36 @@ impl UnaryService {
 
 /// Charges a connection to the sender of a request on it.
 ///
-/// The connections of SDKs with permissions are what a node is sized for, and may need much more
-/// than `max_inflight_bytes`. So they are exempt.
-fn charge_connection(connection: &Connection, principal: &Principal) {
+/// The connections of working SDKs are what a node is sized for, and may need much more than
+/// `max_inflight_bytes`. So they are exempt.
+fn charge_connection(
+    connection: &Connection,
+    principal: &Principal,
+    is_working_sdk: impl FnOnce() -> bool,
+) {
     let memory = connection.memory();
-    memory.exempt_if(|| principal.may_any(Action::Read) || principal.may_any(Action::Write));
+    memory.exempt_if(is_working_sdk);
     memory.charge_to(&principal.quota_key());
+}
+
+/// Whether the sender has a permission that not everybody gets through `anonymous_namespaces`.
+fn is_permitted_user(principal: &Principal) -> bool {
+    !principal.is_anonymous()
+        && (principal.may_any(Action::Read) || principal.may_any(Action::Write))
+}
+
+/// Whether a request registers, subscribes or listens, so that its connection must stay open.
+fn needs_connection(request: &wire::Request) -> bool {
+    matches!(
+        request,
+        wire::Request::Instance(_, InstanceOperation::Register(_))
+            | wire::Request::Batch(..)
+            | wire::Request::Subscribe {
+                subscribe: true,
+                ..
+            }
+            | wire::Request::Config(wire::ConfigRequest::Listen(_))
+    )
 }
 
 /// Replaces the reservation for a message that has `arrived` with one that also covers its decoded
