@@ -21,10 +21,16 @@ impl StorageLimits {
     /// The default of the setting `max_storage_bytes`. It is sized for a node with 1 GiB of memory.
     pub const DEFAULT_TOTAL: usize = 256 * 1024 * 1024;
 
-    /// The bytes that drains, overrides and rollbacks may take beyond the total, so that a full
-    /// cluster can still be operated.
+    /// The bytes that drains and overrides may take beyond the total, so that a full cluster can
+    /// still be operated.
     pub fn repair_reserve(self) -> usize {
         self.total / 8
+    }
+
+    /// The same for configs that were rolled back. They are large, so they could use up a reserve
+    /// that they shared with drains.
+    pub fn rollback_reserve(self) -> usize {
+        self.total / 16
     }
 
     /// The bytes that logouts of external identities may take beyond the total.
@@ -42,10 +48,13 @@ pub enum StorageScope {
     Share(CompactString),
     /// A namespace, limited by its quota.
     Quota(CompactString),
-    /// The drains of a namespace, its hosts in maintenance, and the overrides and rollbacks for
-    /// which it had no room. They are limited to its share of the reserve for repairs.
+    /// The drains of a namespace, its hosts in maintenance, and the overrides for which it had no
+    /// room. They are limited to its share of the reserve for repairs.
     #[serde(rename = "Drains")]
     Repairs(CompactString),
+    /// The rolled-back configs for which a namespace had no room. They are limited to its share of
+    /// the reserve for rollbacks.
+    Rollbacks(CompactString),
     /// The logouts of external identities, limited by their reserve.
     Logouts,
 }
@@ -60,6 +69,10 @@ impl StorageScope {
             Self::Quota(_) => "remove some data, or raise the setting `storage_quota` of the nodes",
             Self::Repairs(_) => {
                 "end some drains or overrides, or raise the setting \
+                 `max_storage_bytes` of the nodes"
+            }
+            Self::Rollbacks(_) => {
+                "remove some data from the namespace, or raise the setting `storage_quota` or \
                  `max_storage_bytes` of the nodes"
             }
             Self::Logouts => {
@@ -77,9 +90,8 @@ impl fmt::Display for StorageScope {
             Self::Share(id) | Self::Quota(id) => {
                 write!(out, "the persistent data of namespace {id}")
             }
-            Self::Repairs(id) => {
-                write!(out, "the drains, overrides and rollbacks of namespace {id}")
-            }
+            Self::Repairs(id) => write!(out, "the drains and overrides of namespace {id}"),
+            Self::Rollbacks(id) => write!(out, "the config rollbacks of namespace {id}"),
             Self::Logouts => out.write_str("the logouts of single sign-on"),
         }
     }

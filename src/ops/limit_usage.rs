@@ -32,6 +32,7 @@ pub(crate) enum Limit {
     Storage,
     NamespaceStorage,
     RepairReserve,
+    RollbackReserve,
     LogoutReserve,
     Namespaces,
     Users,
@@ -54,10 +55,16 @@ impl Limit {
             Self::ConnectionsPerIp => "max_connections_per_ip",
             Self::Instances => "instance_quota",
             Self::Configs => "config_quota",
-            Self::Storage | Self::NamespaceStorage | Self::RepairReserve | Self::LogoutReserve => {
-                "max_storage_bytes"
-            }
-            Self::Watches
+            Self::Storage
+            | Self::NamespaceStorage
+            | Self::RepairReserve
+            | Self::RollbackReserve
+            | Self::LogoutReserve => "max_storage_bytes",
+            Self::ConnectionMessages
+            | Self::WaitingPushes
+            | Self::ClientPatterns
+            | Self::Nodes
+            | Self::Watches
             | Self::FuzzyPatterns
             | Self::PendingWrites
             | Self::Namespaces
@@ -125,6 +132,7 @@ fn storage_usage(
             (Limit::NamespaceStorage, Holder::Namespace(id.into()))
         }
         StorageScope::Repairs(id) => (Limit::RepairReserve, Holder::Namespace(id.into())),
+        StorageScope::Rollbacks(id) => (Limit::RollbackReserve, Holder::Namespace(id.into())),
         StorageScope::Logouts => (Limit::LogoutReserve, Holder::Cluster),
     };
     usage(kind, holder, bytes, limit)

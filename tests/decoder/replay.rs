@@ -33,7 +33,7 @@ fn publish(namespace: &str, id: &str, content: &str, limits: StorageLimits) -> C
 }
 
 /// Each kind of change, more versions of a config than its history keeps, configs until first
-/// a quota and then the total are exhausted, and then a rollback and a restore.
+/// a quota and then the total are exhausted, and then a restore and rollbacks until their reserve is.
 fn new_log() -> Vec<Vec<u8>> {
     let total = StorageLimits {
         total: 128 << 10,
@@ -69,6 +69,16 @@ fn new_log() -> Vec<Vec<u8>> {
         is_restore: true,
         ..publish("small", "restored", "x", no_room)
     });
+
+    let roomy = StorageLimits {
+        total: 1 << 20,
+        quota: None,
+    };
+    for id in ["a", "b", "c", "d"] {
+        for (content, limits) in [("longer", roomy), ("", roomy), ("longer", no_room)] {
+            commands.push(publish("rollbacks", id, &format!("x{content}"), limits));
+        }
+    }
 
     let mut log = raft_data::commands();
     for (command, number) in commands.iter().zip(0..) {
@@ -108,9 +118,9 @@ fn the_log_of_each_release_gives_the_state_that_it_gave_then() {
         assert_eq!(format!("{:016x}", state.hash()), hash, "{}", file.display());
 
         // The log must reach the limits, or their formulas could change unnoticed.
-        for setting in ["storage_quota", "max_storage_bytes"] {
-            let is_named = |rejection: &RegistryError| rejection.to_string().contains(setting);
-            assert!(rejections.iter().any(is_named), "{setting}: {rejections:?}");
+        for limit in ["namespace small", "namespace large", "rollbacks of"] {
+            let is_named = |rejection: &RegistryError| rejection.to_string().contains(limit);
+            assert!(rejections.iter().any(is_named), "{limit}: {rejections:?}");
         }
         let key = ConfigKey::new("history", "", "a").expect("legal");
         let former_versions = (0..1_000)

@@ -40,8 +40,10 @@ pub(super) enum Account<'a> {
     /// but is limited only in number and by the size of each value.
     Administration,
     /// A namespace's part of the reserve for repairs: its drains, its hosts in maintenance, and the
-    /// overrides and rollbacks for which it had no room.
+    /// overrides for which it had no room.
     Repairs(&'a str),
+    /// A namespace's part of the reserve for rollbacks: the configs for which it had no room.
+    Rollbacks(&'a str),
     /// The logouts of external identities, which have a reserve.
     Logouts,
     /// The former versions of configs, and the audit records. Old ones are dropped instead of
@@ -52,10 +54,9 @@ pub(super) enum Account<'a> {
 impl<'a> Account<'a> {
     /// The account of the value with this key, which may be `in_reserve`.
     pub(super) fn of(key: &'a CommittedKey, in_reserve: bool) -> Self {
-        if in_reserve && let Some(namespace) = key.namespace() {
-            return Self::Repairs(namespace);
-        }
         match key {
+            CommittedKey::Override(service, _) if in_reserve => Self::Repairs(&service.namespace),
+            CommittedKey::Config(config, _) if in_reserve => Self::Rollbacks(&config.namespace),
             CommittedKey::Service(_)
             | CommittedKey::Cluster(..)
             | CommittedKey::Override(..)
@@ -300,6 +301,7 @@ impl Pool {
 pub(super) struct Usage {
     data: Pool,
     repairs: Pool,
+    rollbacks: Pool,
     logouts: usize,
 }
 
@@ -310,6 +312,7 @@ impl Usage {
             Account::Namespace(id) => self.data.update(Some(id), added, removed),
             Account::Cluster | Account::Administration => self.data.update(None, added, removed),
             Account::Repairs(id) => self.repairs.update(Some(id), added, removed),
+            Account::Rollbacks(id) => self.rollbacks.update(Some(id), added, removed),
             Account::Logouts => self.logouts = self.logouts + added - removed,
             Account::History => {}
         }
@@ -321,6 +324,7 @@ impl Usage {
             Account::Namespace(id) => self.data.by_namespace.get(id),
             Account::Cluster => self.data.total,
             Account::Repairs(id) => self.repairs.by_namespace.get(id),
+            Account::Rollbacks(id) => self.rollbacks.by_namespace.get(id),
             Account::Logouts => self.logouts,
             Account::Administration | Account::History => 0,
         }
@@ -357,6 +361,10 @@ impl Usage {
                 StorageScope::Repairs(id.into()),
                 self.repairs.share(id, limits.repair_reserve()),
             ),
+            Account::Rollbacks(id) => (
+                StorageScope::Rollbacks(id.into()),
+                self.rollbacks.share(id, limits.rollback_reserve()),
+            ),
             Account::Logouts => (StorageScope::Logouts, limits.logout_reserve()),
             Account::Administration | Account::History => return None,
         };
@@ -382,9 +390,11 @@ impl State {
             .filter_map(move |account| usage.level(account, limits));
         let repairs = usage.repairs.by_namespace.namespaces();
         let repairs = repairs.filter_map(move |id| usage.level(Account::Repairs(id), limits));
+        let rollbacks = usage.rollbacks.by_namespace.namespaces();
+        let rollbacks = rollbacks.filter_map(move |id| usage.level(Account::Rollbacks(id), limits));
         let namespaces = usage.data.by_namespace.namespaces().filter_map(move |id| {
             usage.level(Account::Namespace(id), quotas.storage_limits(Some(id)))
         });
-        cluster.chain(repairs).chain(namespaces)
+        cluster.chain(repairs).chain(rollbacks).chain(namespaces)
     }
 }

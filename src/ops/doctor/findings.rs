@@ -764,6 +764,9 @@ fn check_storage_level(language: Language, level: &StorageLevel) -> Option<Findi
         StorageScope::Repairs(namespace) => {
             phrase!(language, "storage-low-repairs", namespace, percent, limit)
         }
+        StorageScope::Rollbacks(namespace) => {
+            phrase!(language, "storage-low-rollbacks", namespace, percent, limit)
+        }
         StorageScope::Logouts => phrase!(language, "storage-low-logouts", percent, limit),
     };
     let advice = match level.scope {

@@ -714,7 +714,7 @@ fn repairs_use_a_bounded_reserve_and_leave_it_when_there_is_room() {
     scene.refuse(amend([1], &with_much_metadata));
     let (disabled, refusal) = scene.fill(|port| amend([port], &disable));
     assert!(
-        disabled > 50 && refusal.to_string().contains("rollbacks"),
+        disabled > 50 && refusal.to_string().contains("overrides"),
         "{disabled}: {refusal}"
     );
     scene.accept(drain("other", address("10.0.0.1", 1)));
@@ -723,8 +723,33 @@ fn repairs_use_a_bounded_reserve_and_leave_it_when_there_is_room() {
     scene.quotas.storage = "".parse().unwrap();
     scene.accept(publish(config(TENANT, 1, "with room")));
     scene.accept(amend(1..disabled, &disable));
-    let reserve = StorageScope::Repairs(TENANT.into());
-    assert!(scene.levels().iter().all(|level| level.scope != reserve));
+    for reserve in [StorageScope::Repairs, StorageScope::Rollbacks] {
+        let reserve = reserve(TENANT.into());
+        assert!(scene.levels().iter().all(|level| level.scope != reserve));
+    }
+}
+
+#[test]
+fn rollbacks_take_no_room_from_drains() {
+    let fill_with_drains =
+        |scene: &mut Scene| scene.fill(|port| drain(TENANT, address("10.0.0.1", port)));
+    let mut scene = Scene::new(TOTAL);
+    for number in 1..100 {
+        for content in ["a longer content", "short"] {
+            scene.accept(publish(config(TENANT, number, content)));
+        }
+    }
+    scene.quotas.storage = "shop=1".parse().unwrap();
+
+    let (number, refusal) =
+        scene.fill(|number| publish(config(TENANT, number, "a longer content")));
+    assert!(number > 10, "{number}");
+    assert!(refusal.to_string().contains("rollbacks"), "{refusal}");
+    assert_eq!(scene.restored().levels(), scene.levels());
+    assert_eq!(
+        fill_with_drains(&mut scene),
+        fill_with_drains(&mut Scene::new(TOTAL))
+    );
 }
 
 #[test]
