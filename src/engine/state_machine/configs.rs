@@ -24,6 +24,9 @@ pub(super) struct FormerConfigs {
     namespace_bytes: NamespaceCounts,
     /// The namespaces by their bytes, so the largest is the last.
     by_size: OrdSet<(usize, CompactString)>,
+    /// The versions that ended with a removal, by their namespace and that revision.
+    removals: OrdSet<(CompactString, u64)>,
+    removal_bytes: NamespaceCounts,
     bytes: usize,
 }
 
@@ -58,6 +61,11 @@ impl FormerConfigs {
         let history = HistoryId::of(config);
         self.count(&history.key.namespace, bytes, 0);
         self.resize(&history, |(versions, sum)| (versions + 1, sum + bytes));
+        if end.is_removal {
+            let namespace = &history.key.namespace;
+            self.removals.insert((namespace.clone(), end.revision));
+            self.removal_bytes.update(namespace, bytes, 0);
+        }
         self.by_revision
             .insert(end.revision, FormerEntry { history, bytes });
     }
@@ -67,6 +75,10 @@ impl FormerConfigs {
         if let Some(FormerEntry { history, bytes }) = self.by_revision.remove(&until) {
             self.count(&history.key.namespace, 0, bytes);
             self.resize(&history, |(versions, sum)| (versions - 1, sum - bytes));
+            let namespace = &history.key.namespace;
+            if self.removals.remove(&(namespace.clone(), until)).is_some() {
+                self.removal_bytes.update(namespace, 0, bytes);
+            }
         }
     }
 
@@ -97,14 +109,23 @@ impl FormerConfigs {
         }
     }
 
-    /// The history that has to lose a version, if all together are above their limit: in the
-    /// namespace with the most bytes, the one with the most versions, or else the most bytes.
+    /// The history that has to lose a version, if all together are above their limit. It is in
+    /// the namespace with the most bytes.
+    ///
+    /// Removed configs may keep half of these bytes, so that a mistake can be undone. Beyond that,
+    /// the one that was removed first loses. Otherwise it is the history with the most versions, or
+    /// else the most bytes.
     fn next_to_trim(&self) -> Option<HistoryId> {
         if self.bytes <= limits::FORMER_CONFIG_BYTES {
             return None;
         }
 
-        let (_, largest) = self.by_size.get_max()?;
+        let (bytes, largest) = self.by_size.get_max()?;
+        if self.removal_bytes.get(largest) > bytes / 2 {
+            let (_, oldest) = self.removals.get_next(&(largest.clone(), 0))?;
+            return Some(self.by_revision.get(oldest)?.history.clone());
+        }
+
         let (.., any_history) = self.by_length.get_min()?;
         let end = (largest.clone(), (usize::MAX, 0), any_history.clone());
         let (.., longest) = self.by_length.get_prev(&end)?;
@@ -439,8 +460,8 @@ impl Edit<'_> {
         if size.is_some_and(|(versions, _)| *versions > limits::FORMER_CONFIGS) {
             self.drop_oldest_version(history);
         }
-        while let Some(longest) = self.state.former.next_to_trim() {
-            self.drop_oldest_version(&longest);
+        while let Some(next) = self.state.former.next_to_trim() {
+            self.drop_oldest_version(&next);
         }
     }
 

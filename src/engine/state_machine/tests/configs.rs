@@ -278,6 +278,51 @@ fn within_a_namespace_the_config_with_the_most_versions_loses_first() {
     }
 }
 
+/// Publishes a version that counts with about `mebibytes` in the history.
+fn publish_sized(scene: &mut Scene, id: &str, content: &str, mebibytes: usize) {
+    let mut config = config(id, content);
+    config.attributes.schema = Some("x".repeat(mebibytes << 19).into());
+    assert_eq!(scene.publish(config), Outcome::Done);
+}
+
+#[test]
+fn removed_configs_make_room_for_the_history_of_others_in_the_order_of_their_removal() {
+    let mut scene = Scene::new();
+    for id in (0..32).map(|number| number.to_string()) {
+        publish_sized(&mut scene, &id, "gone", 2);
+        scene.change(ConfigOperation::remove(key(&id), "", by("bob")));
+    }
+    for content in ["one", "two", "three"] {
+        publish_sized(&mut scene, "a", content, 3);
+    }
+
+    assert_eq!(scene.versions("a"), ["three -", "two ann", "one ann"]);
+    assert!(scene.versions("1").is_empty());
+    assert_eq!(scene.versions("31"), ["gone bob"]);
+}
+
+#[test]
+fn configs_that_are_removed_by_mistake_stay_in_a_full_history() {
+    let mut scene = Scene::new();
+    for number in 0..36 {
+        publish_sized(
+            &mut scene,
+            &(number % 12).to_string(),
+            &number.to_string(),
+            3,
+        );
+    }
+    let mistakes = ["a", "b", "c", "d", "e"];
+    for id in mistakes {
+        publish_sized(&mut scene, id, "needed", 2);
+        scene.change(ConfigOperation::remove(key(id), "", by("bob")));
+    }
+
+    for id in mistakes {
+        assert_eq!(scene.versions(id), ["needed bob"]);
+    }
+}
+
 /// A config that takes 100 kB. Content would be compressed, so the bytes are in an attribute.
 fn large_config(content: &str) -> Config {
     let mut config = config("a", content);
