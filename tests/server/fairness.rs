@@ -558,6 +558,35 @@ async fn a_namespace_above_its_share_can_be_repaired_and_restored() {
 }
 
 #[tokio::test]
+async fn a_removal_can_be_rolled_back_up_to_twice_the_config_quota() {
+    let node = EmbeddedNode::start_with(|raw| raw.config_quota = "public=1".parse().ok()).await;
+    let publish = async |id: usize, content: &str| {
+        let config = config_of("public", id, content);
+        post_json(&node, "/roster/v1/configs/content", "", &config).await
+    };
+    let restore = async |id: usize| {
+        let versions = node
+            .get(&format!("/roster/v1/configs/versions?dataId={id}"))
+            .await;
+        let oldest = versions["versions"].as_array().and_then(|all| all.last());
+        let request =
+            json!({"dataId": id.to_string(), "revision": oldest.expect("one")["revision"]});
+        post_json(&node, "/roster/v1/configs/restore", "", &request).await
+    };
+    for id in [1, 2] {
+        assert_eq!(publish(id, "removed").await, 200);
+        node.ok("DELETE", &format!("/roster/v1/configs/content?dataId={id}"))
+            .await;
+    }
+    assert_eq!(publish(3, "fills the quota").await, 200);
+
+    let rejected = publish(1, "new").await;
+    assert_ne!(rejected, 200);
+    assert_eq!([restore(1).await, restore(2).await], [200, rejected]);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn quotas_and_connection_limits_show_their_level_and_their_largest_holder() {
     let node = EmbeddedNode::start_with(|raw| {
         raw.instance_quota = "public=1".parse().ok();

@@ -353,9 +353,18 @@ impl Configs {
         self.current.contains_key(key) || self.gray_releases(key).next().is_some()
     }
 
+    /// Whether the history of a config has this content.
+    fn was_published(&self, config: &Config) -> bool {
+        let versions = self.versions(&config.key);
+        versions.iter().any(|(former, _)| former.md5 == config.md5)
+    }
+
     /// Checks whether all of `new` may be published together. Fails if a config is invalid or too
     /// long, or if a namespace would have more configs than its quota. Reserves nothing. The state
     /// machine limits their bytes.
+    ///
+    /// Rolling back a removal may exceed the quota, but only up to twice its size. Otherwise a
+    /// writer could remove, replace and restore configs without end.
     pub fn check<'a>(&self, new: impl IntoIterator<Item = &'a Config>) -> Result<(), ConfigError> {
         let mut counts = BTreeMap::new();
         for config in new {
@@ -369,7 +378,9 @@ impl Configs {
                     .entry(namespace)
                     .or_insert_with(|| self.quota_usage.get(namespace));
                 *count += 1;
-                if *count > limit {
+                if *count > limit
+                    && (*count > limit.saturating_mul(2) || !self.was_published(config))
+                {
                     return Err(ConfigError::Quota(namespace.clone(), limit));
                 }
             }
