@@ -11,8 +11,8 @@ use roster_engine::{
     state_machine::State,
 };
 use roster_model::{
-    Address, Audience, ClusterMetadata, CommittedKey, CommittedValue, HealthChecker, Secret,
-    Selector, ServiceKey,
+    Address, Audience, ClusterMetadata, CommittedKey, CommittedValue, HealthChecker, OWN_PROBE,
+    Secret, Selector, ServiceKey,
 };
 use roster_wire::JsonSize;
 use serde_json::{Value, json};
@@ -184,35 +184,48 @@ pub(crate) fn audited_value(authorizer: &Authorizer, key: &CommittedKey) -> Opti
     Some(shown)
 }
 
-/// Parses a health check that is JSON inside a string. Null if it is malformed, or if it has more
+/// The members that the audit trail leaves out.
+const SECRET_MEMBERS: [&str; 3] = ["pwd", "password", "headers"];
+
+/// Whether a parameter of a Nacos request has members inside its text, and one may be a secret.
+fn may_embed_secret(name: &str, text: &str) -> bool {
+    match name {
+        "healthChecker" => true,
+        "metadata" | "instances" | "beat" => {
+            text.contains(OWN_PROBE) || SECRET_MEMBERS.iter().any(|name| text.contains(name))
+        }
+        _ => false,
+    }
+}
+
+/// Parses an object that is JSON inside a string. Null for any other text, or if it has more
 /// objects and arrays than any check, because no memory is reserved for them.
-fn parse_checker(text: &str) -> Value {
+fn parse_embedded(text: &str) -> Value {
     const MAX_CONTAINERS: usize = 2;
 
     if JsonSize::of(text.as_bytes()).containers() > MAX_CONTAINERS {
         return Value::Null;
     }
-    serde_json::from_str(text).unwrap_or_default()
+    serde_json::from_str(text).map_or(Value::Null, Value::Object)
 }
 
 /// Removes the members `pwd`, `password` and `headers` at any depth, as in health checks and
-/// metadata, and masks the query in the path of a check. A `healthChecker` that is JSON inside a
-/// string, as in Nacos requests, is first replaced by its parsed value, or by null if it is
-/// malformed.
+/// metadata, and masks the query in the path of a check. A parameter that may have these inside a
+/// string, as in Nacos requests, is first replaced by its parsed value, or by null if it is no JSON
+/// object.
 pub(crate) fn hide_passwords(value: &mut Value) {
     match value {
         Value::Object(members) => {
-            members.remove("pwd");
-            members.remove("password");
-            members.remove("headers");
+            for name in SECRET_MEMBERS {
+                members.remove(name);
+            }
             for (name, member) in members {
-                // A checker may be JSON inside a string. Parse it to reach its secrets.
-                if name == "healthChecker"
-                    && let Some(text) = member.as_str()
+                if let Some(text) = member.as_str()
+                    && may_embed_secret(name, text)
                 {
-                    *member = parse_checker(text);
+                    *member = parse_embedded(text);
                 }
-                if (name == "path" || name == "roster.check")
+                if (name == "path" || name == OWN_PROBE)
                     && let Some(url) = member.as_str()
                 {
                     *member = json!(Secret::from(url).shown_as_url(false));

@@ -110,7 +110,8 @@ pub use origin::{
     Migration, Origin, OriginOperation, OriginSettings, Remote, SiteLink, SitePolicy, ValueCopy,
 };
 pub use probe::{
-    HealthStatus, HttpProbeError, InstanceHealth, Probe, ProbePace, ProbePaceError, ProbeResult,
+    HealthStatus, HttpProbeError, InstanceHealth, OWN_PROBE, Probe, ProbePace, ProbePaceError,
+    ProbeResult,
 };
 pub use proposal::{
     Command, ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId,

@@ -11,7 +11,7 @@ use crate::{
 
 /// Metadata key with which an ephemeral instance asks for a probe, in addition to its heartbeats:
 /// `tcp`, or the path of a GET.
-const OWN_PROBE: &str = "roster.check";
+pub const OWN_PROBE: &str = "roster.check";
 
 /// How often a cluster is probed, and how many results change the health. A value that is not set
 /// has its default.

@@ -243,6 +243,29 @@ async fn a_health_check_needs_a_login_whichever_field_asks_for_it() {
 }
 
 #[tokio::test]
+async fn the_audit_trail_has_no_secret_from_metadata_inside_a_parameter() {
+    let (node, admin) = start("public").await;
+    let instance = "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.9&port=1&ephemeral=false";
+    done(&node, "POST", instance, &admin).await;
+
+    for metadata in [
+        r#"{"roster.check": "/health?token=hidden", "password": "hidden"}"#,
+        "zone=a,roster.check=/health?hidden",
+        "zone=visible",
+    ] {
+        let metadata = encoded(&[("metadata", metadata)]);
+        done(&node, "PUT", &format!("{instance}&{metadata}"), &admin).await;
+    }
+
+    let trail = read(&node, "/roster/v1/access/audit", &admin).await;
+    assert!(
+        trail.contains("zone=visible") && !trail.contains("hidden"),
+        "{trail}"
+    );
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn only_admins_see_the_query_of_a_health_check() {
     const TOKEN: &str = "token=not-for-everybody";
     let (node, admin) = start("public").await;
