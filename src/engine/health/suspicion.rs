@@ -6,6 +6,7 @@
 //! lists make of them.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     ops::RangeInclusive,
 };
@@ -237,12 +238,21 @@ impl SuspicionDetector {
             }
         }
 
-        let silent: usize = hosts_by_user.values().map(Vec::len).sum();
-        let is_large_part = silent * 100 >= scan.connections * MANY_CONNECTIONS_PERCENT;
-        let hears_nobody = self.is_overdue(now, scan.last_message + ROUND_TRIP_MILLIS);
         // Anybody may connect without an account, so such providers are no evidence for others.
-        let accounts = hosts_by_user.keys().filter(|user| user.is_some()).count();
+        let accounts = hosts_by_user.iter().filter(|(user, _)| user.is_some());
+        let mut by_size = Vec::from_iter(accounts.map(|(user, hosts)| (hosts.len(), *user)));
+        by_size.sort_unstable_by_key(|(silent, _)| Reverse(*silent));
+        let accounts = by_size.len();
+        let of_accounts: usize = by_size.iter().map(|(silent, _)| silent).sum();
+
+        let hears_nobody = self.is_overdue(now, scan.last_message + ROUND_TRIP_MILLIS);
         hosts_by_user.retain(|user, hosts| {
+            // The largest other user does not count, or it could supply the whole share.
+            let largest_other = by_size.iter().find(|(_, other)| other != user);
+            let silent = of_accounts + if user.is_none() { hosts.len() } else { 0 };
+            let silent = silent - largest_other.map_or(0, |(silent, _)| *silent);
+            let is_large_part = silent * 100 >= scan.connections * MANY_CONNECTIONS_PERCENT;
+
             let are_many_users = accounts + usize::from(user.is_none()) >= MANY;
             let are_many_hosts = BTreeSet::from_iter(&*hosts).len() >= MANY;
             let are_several_processes =
@@ -502,6 +512,22 @@ mod tests {
                 scene.detector.pending[&ClientId::from("3")].verdict,
                 Verdict::Suspected
             );
+        }
+    }
+
+    #[test]
+    fn one_user_cannot_supply_the_share_that_excuses_others() {
+        // The first three providers belong to one user or to two, and the others to the same caller.
+        let users: [fn(usize) -> Tenant; 3] = [
+            |number| Some(if number < 3 { "bob" } else { "ann" }.into()),
+            |number| (number < 3).then(|| "bob".into()),
+            |number| Some(["bob", "bob", "cat", "ann"][number.min(3)].into()),
+        ];
+        for user_of in users {
+            let mut scene = Scene::new(100);
+            scene.user_of = user_of;
+            let actions = scene.pass(25_000, 0..20);
+            assert_eq!((count(&actions, Suspect), count(&actions, Clear)), (3, 0));
         }
     }
 
