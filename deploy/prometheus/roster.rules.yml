@@ -48,12 +48,26 @@ groups:
       description: At the limit, new work is rejected. roster doctor names the largest holder, and the setting to raise.
   - alert: RosterShedsLoad
     # A burst may begin and end between two scrapes of the gauge.
-    expr: sum without (budget) (rate(roster_refused_messages_total{budget="node"}[5m])) > 0 or rate(roster_shed_connections_total[5m]) > 0
+    expr: sum without (budget) (rate(roster_refused_messages_total{budget=~"node|connection"}[5m])) > 0 or rate(roster_shed_connections_total[5m]) > 0
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has been rejecting or disconnecting a caller for 10 min"
-      description: The caller holds more than its share of max_inflight_bytes. The log of the node names it.
+      description: The caller has reached its share of max_inflight_bytes, or the limit of one connection. See roster doctor and the log of the node.
+  - alert: RosterThrottlesLogins
+    expr: sum without (budget) (rate(roster_refused_messages_total{budget="passwords"}[5m])) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has been throttling password checks for 10 min"
+      description: Somebody may be guessing passwords. roster user refused lists the failed logins.
+  - alert: RosterThrottlesDns
+    expr: sum without (result) (rate(roster_dns_queries_total{result="limited"}[5m])) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: "{{ $labels.instance }} has been throttling DNS queries for 10 min"
+      description: An address sends more than max_dns_queries_per_ip. Raise the setting if it is a shared resolver.
   - alert: RosterMemberDown
     expr: max by (job) (roster_peers{state="down"}) > 0
     for: 2m

@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use ring::hmac;
 use roster_model::limits;
-use roster_runtime::{FairQueue, KeyedLock, QuotaKey, Turn, admission::Admission};
+use roster_runtime::{FairQueue, KeyedLock, QuotaKey, Turn, admission::Admission, metrics::names};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
@@ -122,7 +122,7 @@ impl Passwords {
         let deadline = Instant::now() + QUEUE_TIMEOUT;
         let _name = timeout_at(deadline, self.names.lock((from, user.into())))
             .await
-            .map_err(|_| PasswordError::Busy)?;
+            .map_err(|_| throttled())?;
         // After a restart many clients send the same password at the same time. The first check is
         // enough for all of them, so those behind it in either queue look for its result again.
         if let Some(is_right) = self.remembered(&fingerprint) {
@@ -214,8 +214,14 @@ impl Passwords {
     async fn turn(&self, quota_key: QuotaKey, deadline: Instant) -> Result<Turn, PasswordError> {
         timeout_at(deadline, self.queue.turn(quota_key))
             .await
-            .map_err(|_| PasswordError::Busy)
+            .map_err(|_| throttled())
     }
+}
+
+/// Counts a check that has not got its turn in time, and returns its error.
+fn throttled() -> PasswordError {
+    metrics::counter!(names::REFUSED_MESSAGES, "budget" => "passwords").increment(1);
+    PasswordError::Busy
 }
 
 /// Caches the result of a check. A full cache first forgets the wrong passwords, and then all.

@@ -35,7 +35,7 @@ use parking_lot::Mutex;
 use roster_auth::Writer;
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_model::{Origin, OriginOperation, OriginSettings, Proposal};
-use roster_runtime::connection::Connections;
+use roster_runtime::{Level, connection::Connections};
 use tokio::{task::JoinSet, time::sleep};
 
 use self::task::{BridgeReport, BridgeTask, Direction};
@@ -171,6 +171,12 @@ impl Bridges {
             .filter(|task| task.origin.settings.is_some() && task.is_current())
             .map(|task| task.report())
             .collect()
+    }
+
+    /// How much of its import budget each origin uses that this node follows.
+    pub fn import_levels(&self) -> Vec<Level<CompactString>> {
+        let running = self.running.lock().clone();
+        running.iter().map(|task| task.import_level()).collect()
     }
 
     /// Starts and stops bridge tasks as origins and members change, so that this node runs exactly

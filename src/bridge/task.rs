@@ -22,7 +22,7 @@ use roster_engine::{
 use roster_model::{
     Migration, Millis, Origin, OriginOperation, OriginSettings, Proposal, Tick, limits,
 };
-use roster_runtime::{Runtime, connection::Connections, metrics::names};
+use roster_runtime::{Level, Runtime, connection::Connections, metrics::names};
 use serde::{Deserialize, Serialize};
 use tokio::{
     task::{coop::consume_budget, yield_now},
@@ -420,6 +420,17 @@ impl BridgeTask {
             blockers.extend(Blocker::new(kind, cases.len(), examples));
         }
         blockers
+    }
+
+    /// How much of its import budget the origin uses.
+    pub(super) fn import_level(&self) -> Level<CompactString> {
+        let holder = self.origin.name.clone();
+        let importer = self.importer.lock();
+        Level {
+            holder,
+            used: importer.counts().weight,
+            limit: importer.budget(),
+        }
     }
 
     /// The current state of the task, for operators. Also updates the note about an exhausted

@@ -20,12 +20,16 @@ pub(crate) enum Limit {
     StreamMemory,
     RequestMemory,
     UnauthenticatedMemory,
+    ConnectionMessages,
+    WaitingPushes,
     ClientMemory,
     OpenFiles,
+    HealthChecks,
     Connections,
     ConnectionsPerIp,
     Watches,
     FuzzyPatterns,
+    ClientPatterns,
     PendingWrites,
     Instances,
     Configs,
@@ -39,6 +43,8 @@ pub(crate) enum Limit {
     RoleAssignments,
     Permissions,
     Origins,
+    ImportedInstances,
+    Nodes,
 }
 
 impl Limit {
@@ -50,7 +56,8 @@ impl Limit {
             | Self::RequestMemory
             | Self::UnauthenticatedMemory => "max_inflight_bytes",
             Self::ClientMemory => "max_client_bytes",
-            Self::OpenFiles => "ulimit -n",
+            Self::ImportedInstances => "--max-instances",
+            Self::OpenFiles | Self::HealthChecks => "ulimit -n",
             Self::Connections => "max_connections",
             Self::ConnectionsPerIp => "max_connections_per_ip",
             Self::Instances => "instance_quota",
@@ -83,6 +90,7 @@ pub(crate) enum Holder {
     Caller(QuotaKey),
     Client(String),
     Namespace(String),
+    Origin(String),
 }
 
 impl Holder {
@@ -96,6 +104,7 @@ impl Holder {
             }
             Self::Client(client) => phrase!(language, "holder-client", client),
             Self::Namespace(namespace) => phrase!(language, "holder-namespace", namespace),
+            Self::Origin(origin) => phrase!(language, "holder-origin", origin),
         }
     }
 }
@@ -116,6 +125,15 @@ fn usage(kind: Limit, holder: Holder, used: usize, limit: usize) -> Usage {
             used,
             limit,
         },
+    )
+}
+
+fn named_usage(kind: Limit, holder: fn(String) -> Holder, level: &Level<impl ToString>) -> Usage {
+    usage(
+        kind,
+        holder(level.holder.to_string()),
+        level.used,
+        level.limit,
     )
 }
 
@@ -145,12 +163,31 @@ impl Ops {
         let mut all = self.usage_of_callers();
         all.extend(self.usage_of_registry());
 
+        let runtime = self.connections.runtime();
+        for (kind, level) in [
+            (Limit::ConnectionMessages, self.connections.message_level()),
+            (Limit::WaitingPushes, self.connections.push_level()),
+        ] {
+            all.extend(level.map(|level| named_usage(kind, Holder::Client, &level)));
+        }
+        if let Some(level) = runtime.probe_level() {
+            all.push(named_usage(Limit::HealthChecks, Holder::Namespace, &level));
+        }
+        for level in self.bridges.import_levels() {
+            all.push(named_usage(
+                Limit::ImportedInstances,
+                Holder::Origin,
+                &level,
+            ));
+        }
+
         let rules = self.authorizer.rules();
         let namespaces = self
             .group
             .state()
             .map_or(0, |state| state.count_namespaces());
         let origins = self.count_origins();
+        let nodes = 1 + runtime.cluster().peers.len();
         let access = limits::ACCESS_ENTRIES;
         for (kind, used, limit) in [
             (Limit::Namespaces, namespaces, limits::NAMESPACES),
@@ -158,6 +195,7 @@ impl Ops {
             (Limit::RoleAssignments, rules.members().count(), access),
             (Limit::Permissions, rules.permissions().count(), access),
             (Limit::Origins, origins, limits::ORIGINS),
+            (Limit::Nodes, nodes, limits::CLUSTER_SIZE),
         ] {
             all.push(usage(kind, Holder::Cluster, used, limit));
         }
@@ -203,6 +241,14 @@ impl Ops {
                 Visibility::Nothing | Visibility::Everything => Holder::Cluster,
             };
             all.push(usage(Limit::FuzzyPatterns, holder, used, limit));
+        }
+
+        if let Some((client, used)) = stats.client_patterns {
+            let (holder, limit) = (
+                Holder::Client(client.to_string()),
+                limits::PATTERNS_PER_CLIENT,
+            );
+            all.push(usage(Limit::ClientPatterns, holder, used, limit));
         }
 
         let clients = self.connections.all().into_iter();

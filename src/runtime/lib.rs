@@ -58,6 +58,7 @@ use std::{
 
 pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
+use compact_str::CompactString;
 pub use data_dir::{DataDir, DataDirError};
 pub use fair_share::{FairQueue, KeyedLock, Level, Quota, QuotaKey, Share, Turn};
 pub use log::{AUDIT_TARGET, Log, LogError, LogFilter, Quoted};
@@ -98,6 +99,8 @@ pub struct Runtime {
     ceiling_requested: Notify,
     locked: NodeLock,
     admission: Arc<Admission>,
+    /// Shared by the namespaces, so that the probes that hang in one leave room for the others.
+    probe_sockets: Arc<Quota<CompactString>>,
     /// The tick at which the dispatcher last polled the engine.
     polled: AtomicU64,
     reader: Arc<Reader>,
@@ -146,6 +149,7 @@ impl Runtime {
             policy: watch::Sender::new(node.policy().clone()),
             locked: NodeLock::new(node),
             admission: Arc::default(),
+            probe_sockets: Quota::new(OpenFileShares::of_process().probes),
             polled: AtomicU64::new(0),
             clock,
             ceiling: AtomicU64::new(stored),
@@ -159,6 +163,11 @@ impl Runtime {
 
         runtime.raise_ceiling(data)?;
         Ok(runtime)
+    }
+
+    /// The level of the namespace with the most health checks in progress.
+    pub fn probe_level(&self) -> Option<Level<CompactString>> {
+        self.probe_sockets.fullest()
     }
 
     /// The clock that the node's inputs are stamped with.

@@ -605,6 +605,7 @@ async fn quotas_and_connection_limits_show_their_level_and_their_largest_holder(
     ] {
         assert_eq!(usage(&node, limit).await, ratio, "{limit}");
     }
+    assert!(usage(&node, "nodes").await > 0.0);
     let findings = limit_findings(&node, "").await;
     for holder in ["namespace public", "127.0.0.1"] {
         assert!(findings.contains(holder), "{findings}");

@@ -190,6 +190,11 @@ impl Importer {
         }
     }
 
+    /// The most that [`ImportCounts::weight`] may reach.
+    pub fn budget(&self) -> usize {
+        self.rules.budget
+    }
+
     /// Whether an instance that the origin lists may be imported. False if its labels show that the
     /// origin itself got it from this cluster or from a third site. Importing such an instance
     /// would create a loop.

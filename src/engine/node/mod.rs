@@ -167,6 +167,8 @@ pub struct QuotaStats {
     pub client_limit: usize,
     /// The user with the most fuzzy watch patterns, their number, and its limit.
     pub patterns: Option<(Visibility, usize, usize)>,
+    /// The client with the most patterns, and their number.
+    pub client_patterns: Option<(ClientId, usize)>,
 }
 
 /// The whole state of one node: the registry, and the parts that replicate, push and expire its
@@ -592,6 +594,10 @@ impl Node {
             configs: self.reader.configs().quota_usage,
             client_limit: self.registry.client_limit(),
             patterns: self.fuzzy_watches.largest_user(),
+            client_patterns: self
+                .fuzzy_watches
+                .largest_client()
+                .map(|(client, count)| (self.registry.client(client).id.clone(), count)),
         }
     }
 

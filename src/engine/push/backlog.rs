@@ -16,6 +16,11 @@ pub struct Backlog {
 pub struct BacklogFull;
 
 impl Backlog {
+    /// The bytes of all its pushes.
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// Adds a push, and removes the one that it supersedes. Fails if all pushes together would
     /// exceed `budget` bytes; the superseded one is removed even then. An empty backlog accepts a
     /// push of any size.

@@ -170,6 +170,13 @@ impl FuzzyWatches {
         Some((user.clone(), used, self.quota_beside_others(used)))
     }
 
+    /// The client with the most patterns, and their number.
+    pub(crate) fn largest_client(&self) -> Option<(ClientNo, usize)> {
+        let counts = self.watchers.iter();
+        let counts = counts.map(|(client, watcher)| (*client, watcher.patterns.len()));
+        counts.max_by_key(|(_, count)| *count)
+    }
+
     /// Takes a pattern off the quota of the user to whom it was charged.
     fn refund_pattern(&mut self, pattern: &Arc<NamePattern>) {
         let user = self.charged_to.remove(pattern).expect("it was charged");

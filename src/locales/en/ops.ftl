@@ -116,6 +116,7 @@ limit-near = the limit { $name } is at { $percent } % ({ $used } of { $limit })
 limit-near-with-holder = the limit { $name } is at { $percent } % ({ $used } of { $limit }). The largest holder is { $holder }
 holder-cluster = the cluster
 holder-client = client { $client }
+holder-origin = origin { $origin }
 holder-namespace = namespace { $namespace }
 raise-limit = At the limit, new work of this holder is rejected. Look for a leak or a loop. If the load is normal, raise { $setting }; see docs/reference/limits.md.
 stay-below-limit = At the limit, new work of this holder is rejected. The limit is fixed, so remove what is not used; see docs/reference/limits.md.

@@ -116,6 +116,7 @@ limit-near = 限额 { $name } 已使用 { $percent }%（{ $used }/{ $limit }）
 limit-near-with-holder = 限额 { $name } 已使用 { $percent }%（{ $used }/{ $limit }）。占用最多的是 { $holder }
 holder-cluster = 整个集群
 holder-client = 客户端 { $client }
+holder-origin = 来源 { $origin }
 holder-namespace = 命名空间 { $namespace }
 raise-limit = 达到上限后，该占用方的新请求会被拒绝。请检查是否存在泄漏或循环。如果负载正常，请提高 { $setting }；参见 docs/reference/limits.md。
 stay-below-limit = 达到上限后，该占用方的新请求会被拒绝。此上限是固定的，请删除不再使用的内容；参见 docs/reference/limits.md。

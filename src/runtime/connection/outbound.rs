@@ -90,6 +90,11 @@ impl Outbound {
         Ok(())
     }
 
+    /// The bytes of the pushes that wait.
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.slots.lock().pushes.bytes()
+    }
+
     /// Ends the stream, with the error `status` if there is one. Waiting messages are dropped.
     pub fn end(&self, status: Option<Status>) {
         let mut slots = self.slots.lock();

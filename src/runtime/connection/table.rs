@@ -288,6 +288,26 @@ impl Connections {
         })
     }
 
+    /// The level of the connection with the most bytes of long requests and responses.
+    pub fn message_level(&self) -> Option<Level<ClientId>> {
+        let reserved = |connection: &Connection| connection.memory.state.lock().reserved;
+        fullest(
+            &self.transports(),
+            reserved,
+            self.settings.connection_budget,
+        )
+    }
+
+    /// The level of the client for which the most bytes of pushes wait.
+    pub fn push_level(&self) -> Option<Level<ClientId>> {
+        let waiting = |connection: &Connection| {
+            connection
+                .outbound()
+                .map_or(0, |outbound| outbound.waiting_bytes())
+        };
+        fullest(&self.all(), waiting, self.settings.push_budget)
+    }
+
     /// The level of the address with the most open sockets.
     pub fn socket_level(&self) -> Option<Level> {
         self.sockets.fullest()
@@ -1001,6 +1021,23 @@ impl Connections {
     pub fn setup_deadline(&self, connection: &Connection) -> Tick {
         connection.accepted + self.settings.setup_deadline.as_millis() as Millis
     }
+}
+
+/// The level of the connection with the highest `usage`.
+fn fullest(
+    connections: &[Arc<Connection>],
+    usage: impl Fn(&Connection) -> usize,
+    limit: usize,
+) -> Option<Level<ClientId>> {
+    let sizes = connections
+        .iter()
+        .map(|connection| (usage(connection), connection));
+    let (used, connection) = sizes.max_by_key(|(used, _)| *used)?;
+    Some(Level {
+        holder: connection.id.clone(),
+        used,
+        limit,
+    })
 }
 
 impl ConnectionTable {

@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use compact_str::{CompactString, format_compact};
+use compact_str::format_compact;
 pub use http::parse_header;
 use metrics::{Histogram, histogram};
 use parking_lot::Mutex;
@@ -34,7 +34,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{OpenFileShares, Quota, Quoted, Runtime, metrics::names, probe::error::ProbeError};
+use crate::{Quoted, Runtime, metrics::names, probe::error::ProbeError};
 
 /// The maximum number of host names that are looked up at one time. Each lookup blocks a thread.
 const MAX_CONCURRENT_LOOKUPS: usize = 16;
@@ -43,8 +43,6 @@ const MAX_CONCURRENT_LOOKUPS: usize = 16;
 pub struct Prober {
     runtime: Arc<Runtime>,
     running: Mutex<JoinSet<()>>,
-    /// Shared by the namespaces, so that the probes that hang in one leave room for the others.
-    sockets: Arc<Quota<CompactString>>,
     lookups: Arc<Semaphore>,
     delay: Histogram,
     targets: ProbeTargets,
@@ -59,7 +57,6 @@ impl Prober {
         Self {
             runtime,
             running,
-            sockets: Quota::new(OpenFileShares::of_process().probes),
             lookups,
             delay: histogram!(names::PROBE_DELAY),
             targets,
@@ -76,7 +73,7 @@ impl Prober {
             late,
         } = scheduled;
         self.delay.record(late as f64 / 1_000.0);
-        let Some(socket) = self.sockets.take(namespace, 1) else {
+        let Some(socket) = self.runtime.probe_sockets.take(namespace, 1) else {
             return report(&self.runtime, id, ProbeResult::Unknown);
         };
 

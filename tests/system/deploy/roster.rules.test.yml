@@ -108,7 +108,9 @@ tests:
   input_series:
   - {series: 'roster_limit_usage_ratio{job="roster",instance="a",limit="stream-memory"}', values: '0.9x15'}
   - {series: 'roster_limit_usage_ratio{job="roster",instance="b",limit="request-memory"}', values: '0 1 1 0x12'}
-  - {series: 'roster_refused_messages_total{job="roster",instance="a",budget="node"}', values: '0+5x15'}
+  - {series: 'roster_refused_messages_total{job="roster",instance="a",budget="connection"}', values: '0+5x15'}
+  - {series: 'roster_refused_messages_total{job="roster",instance="c",budget="passwords"}', values: '0+5x15'}
+  - {series: 'roster_dns_queries_total{job="roster",instance="c",result="limited"}', values: '0+5x15'}
   - {series: 'roster_shed_connections_total{job="roster",instance="b"}', values: '0 50 99x13'}
   alert_rule_test:
   - eval_time: 6m
@@ -124,7 +126,21 @@ tests:
     - exp_labels: {severity: warning, job: roster, instance: a}
       exp_annotations:
         summary: a has been rejecting or disconnecting a caller for 10 min
-        description: The caller holds more than its share of max_inflight_bytes. The log of the node names it.
+        description: The caller has reached its share of max_inflight_bytes, or the limit of one connection. See roster doctor and the log of the node.
+  - eval_time: 12m
+    alertname: RosterThrottlesLogins
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: c}
+      exp_annotations:
+        summary: c has been throttling password checks for 10 min
+        description: Somebody may be guessing passwords. roster user refused lists the failed logins.
+  - eval_time: 12m
+    alertname: RosterThrottlesDns
+    exp_alerts:
+    - exp_labels: {severity: warning, job: roster, instance: c}
+      exp_annotations:
+        summary: c has been throttling DNS queries for 10 min
+        description: An address sends more than max_dns_queries_per_ip. Raise the setting if it is a shared resolver.
 
 # One node has found that its data differs.
 - interval: 1m
