@@ -14,7 +14,7 @@ use roster_cluster::{
     encryption::KeyRing,
     raft::{Consensus, GroupError, store::read_snapshot},
 };
-use roster_engine::{node::Reply, state_machine::State};
+use roster_engine::{acl::OperationId, node::Reply, state_machine::State};
 use roster_model::{
     Address, ChangedBy, ClusterMetadata, Command, CommittedValue, Config, ConfigAttributes,
     ConfigKey, Instance, Namespace, Override, ServiceKey, ServiceMetadata,
@@ -25,14 +25,51 @@ use serde_json::{Value, json};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::support::{
-    HttpAnswer, HttpRequest, Node, Session,
-    auth::{call_signed, read, start_as_recorded},
+    EmbeddedNode, HttpAnswer, HttpRequest, Issuer, Node, Session,
+    auth::{ADMIN, auth_on, call_signed, log_in, read},
     parsed,
     zip::{upload, zipped},
 };
 
 /// Stands for the ids of the configs in the group `batch`.
 const IDS: &str = "IDS";
+
+/// The audited operations without a case, each group with its reason.
+const WITHOUT_CASE: [(&str, &[&str]); 4] = [
+    (
+        "they change no persistent data",
+        &[
+            "setLogLevel",
+            "limitConnections",
+            "moveConnection",
+            "balanceConnections",
+            "transferLeadership",
+            "writeSnapshot",
+            "downloadBackup",
+        ],
+    ),
+    (
+        "they need several nodes, and the leader commits them instead of the writer",
+        &[
+            "joinCluster",
+            "removeNode",
+            "promoteNode",
+            "demoteNode",
+            "finishUpgrade",
+            "commandRaft",
+        ],
+    ),
+    (
+        "they need a running Nacos",
+        &[
+            "startMigration",
+            "switchConfigs",
+            "finishMigration",
+            "abortMigration",
+        ],
+    ),
+    ("it needs a cluster without an admin", &["createFirstAdmin"]),
+];
 
 enum Way {
     Http(HttpRequest),
@@ -42,7 +79,7 @@ enum Way {
 struct Case {
     way: Way,
     operation: &'static str,
-    /// The audit target of each change, without the prefix `public:DEFAULT_GROUP:`.
+    /// The audit target of each change, without `public:DEFAULT_GROUP:` and the issuer.
     targets: &'static [&'static str],
     /// Whether it changes an instance, so that `explain` names the requester.
     is_explained: bool,
@@ -127,9 +164,10 @@ fn backup_of_namespace() -> String {
     BASE64_STANDARD.encode(encode_values(&values))
 }
 
-/// Later cases use the data of earlier ones, but never of those over gRPC.
+/// Later cases use the data of earlier ones, but never of those over gRPC. `issuer` is the URL of
+/// the provider of single sign-on.
 #[rustfmt::skip]
-fn cases() -> Vec<Case> {
+fn cases(issuer: &str) -> Vec<Case> {
     let at = |service: &str| json!({"service": service, "ip": "127.0.0.5", "port": 1});
     let with = |mut body: Value, more: Value| {
         let members = more.as_object().expect("an object").clone();
@@ -146,6 +184,9 @@ fn cases() -> Vec<Case> {
     let zip = BASE64_STANDARD.encode(zipped(&[("batch/a", "3"), ("batch/b", "4")]));
     let declared = |name| json!({"group": "batch", "dataId": name, "content": "5"});
     const A: &[&str] = &["naming/a 127.0.0.5:1"];
+    const V2: &[&str] = &["naming/v2 127.0.0.5:1"];
+    const HOST: &[&str] = &["public:*:naming/* 127.0.0.5"];
+    const BOB: &[&str] = &["user bob"];
     const BATCH: &[&str] = &["public:batch:config/a", "public:batch:config/b"];
 
     vec![
@@ -160,12 +201,33 @@ fn cases() -> Vec<Case> {
         case(http("PUT /nacos/v1/ns/instance?serviceName=a&ip=127.0.0.5&port=1&ephemeral=false&weight=2"), "updateInstance", A).explained(),
         case(native("instances/override", &with(at("a"), json!({"weight": 3}))), "overrideInstance", A).explained(),
         case(native("instances/drain-all", &with(json!({"ip": "127.0.0.5", "port": 1}), no_wait.clone())), "drainAllInstances", &["naming/a 127.0.0.5:1", "naming/b 127.0.0.5:1"]).explained(),
-        case(native("hosts/maintenance", &with(json!({"ip": "127.0.0.5", "reason": "test"}), no_wait)), "drainHost", &["public:*:naming/* 127.0.0.5"]).explained(),
+        case(native("hosts/maintenance", &with(json!({"ip": "127.0.0.5", "reason": "test"}), no_wait.clone())), "drainHost", HOST).explained(),
+        case(http("DELETE /roster/v1/hosts/maintenance?ip=127.0.0.5"), "enableHost", HOST).explained(),
         case(http("DELETE /nacos/v1/ns/instance?serviceName=a&ip=127.0.0.5&port=1&ephemeral=false"), "deregisterInstance", A).explained(),
         case(http("DELETE /roster/v1/instances?service=b&ip=127.0.0.5&port=1&ephemeral=false"), "deregisterInstance", &["naming/b 127.0.0.5:1"]).explained(),
         case(Way::Grpc("PersistentInstanceRequest", over_grpc("deregisterInstance")), "deregisterInstance", &["naming/sdk 127.0.0.6:1"]).explained(),
 
+        // The life of a service, mostly over the v2 API.
+        case(http("POST /nacos/v2/ns/service?serviceName=v2&ephemeral=false"), "createService", &["naming/v2"]),
+        case(http("PUT /nacos/v2/ns/service?serviceName=v2&protectThreshold=0.5"), "updateService", &["naming/v2"]),
+        case(native("services/check", &json!({"service": "v2", "checker": {"type": "none"}})), "setHealthCheck", &["naming/v2"]),
+        case(native("services/sites", &json!({"service": "v2", "policy": "local"})), "setSitePolicy", &["naming/v2"]),
+        case(http("POST /nacos/v2/ns/instance?serviceName=v2&ip=127.0.0.5&port=1&ephemeral=false"), "registerInstance", &[]),
+        case(http("PUT /nacos/v2/ns/health/instance?serviceName=v2&ip=127.0.0.5&port=1&healthy=false"), "setHealth", V2).explained(),
+        case(http("PUT /nacos/v2/ns/instance?serviceName=v2&ip=127.0.0.5&port=1&ephemeral=false&weight=2"), "updateInstance", V2).explained(),
+        case(http("PATCH /nacos/v1/ns/instance?serviceName=v2&ip=127.0.0.5&port=1&weight=3"), "amendInstance", V2).explained(),
+        case(http("PUT /nacos/v2/ns/instance/metadata/batch?serviceName=v2&metadata=zone%3Da"), "addInstancesMetadata", V2).explained(),
+        case(http("DELETE /nacos/v2/ns/instance/metadata/batch?serviceName=v2&metadata=zone%3Da"), "removeInstancesMetadata", V2).explained(),
+        case(native("instances/drain", &with(at("v2"), no_wait)), "drainInstance", V2).explained(),
+        case(native("instances/drain", &with(at("v2"), json!({"undo": true}))), "drainInstance", V2).explained(),
+        case(http("DELETE /nacos/v2/ns/instance?serviceName=v2&ip=127.0.0.5&port=1&ephemeral=false"), "deregisterInstance", V2).explained(),
+        case(http("DELETE /nacos/v2/ns/service?serviceName=v2"), "removeService", &["naming/v2"]),
+
         // Configs.
+        case(http("POST /nacos/v2/cs/config?dataId=v2&group=DEFAULT_GROUP&content=1"), "publishConfig", &["config/v2"]),
+        case(http("PUT /nacos/v3/admin/cs/config/metadata?dataId=v2&groupName=DEFAULT_GROUP&desc=new"), "describeConfig", &["config/v2"]),
+        case(http("DELETE /nacos/v2/cs/config?dataId=v2&group=DEFAULT_GROUP"), "removeConfig", &["config/v2"]),
+        case(native("configs/restore", &json!({})), "restoreConfig", &["config/v2"]),
         case(http("POST /nacos/v1/cs/configs?dataId=c&group=DEFAULT_GROUP&content=1"), "publishConfig", &["config/c"]),
         case(native("configs/content", &json!({"dataId": "c", "content": "2", "grayTag": "blue"})), "publishConfig", &["config/c"]),
         case(native("configs/promote", &json!({"dataId": "c", "gray": "tag_blue"})), "promoteGrayRelease", &["config/c", "config/c"]),
@@ -193,11 +255,43 @@ fn cases() -> Vec<Case> {
         case(http("POST /nacos/v3/auth/user?username=ann&password=a-password"), "createUser", &["user ann"]),
         case(native("access/grant", &json!({"role": "ops", "namespace": "dev", "action": "r", "user": "ann"})), "grantNamespace", &["role ops", "role ops of user ann"]),
         case(native("sites", &json!({"site": "north", "urls": ["http://127.0.0.1:1"], "force": true})), "linkSite", &["origin north at http://127.0.0.1:1"]),
+        case(http("DELETE /roster/v1/sites?site=north"), "unlinkSite", &["origin north"]),
         case(native("cluster/backup/confirm", &json!({})), "confirmBackup", &["the server"]),
+        case(http("POST /nacos/v2/console/namespace?namespaceId=test&namespaceName=test"), "createNamespace", &["namespace test"]),
+        case(http("PUT /nacos/v2/console/namespace?namespaceId=test&namespaceName=renamed"), "updateNamespace", &["namespace test"]),
+        case(http("DELETE /nacos/v2/console/namespace?namespaceId=test"), "deleteNamespace", &["namespace test"]),
+        case(http("DELETE /roster/v1/namespaces?id=prod"), "deleteNamespace", &["namespace prod"]),
+
+        // The life of a user, and of an external identity.
+        case(native("access/users", &json!({"user": "bob", "password": "a-password"})), "createUser", BOB),
+        case(http("PUT /nacos/v1/auth/users?username=bob&newPassword=the-second"), "setPassword", BOB),
+        case(native("access/password", &json!({"user": "bob", "password": "the-third", "keepOldMillis": 600_000})), "setPassword", BOB),
+        case(native("access/rotations", &json!({"user": "bob", "keepOldMillis": 900_000})), "extendRotation", BOB),
+        case(http("DELETE /roster/v1/access/rotations?user=bob"), "finishRotation", BOB),
+        case(http("POST /nacos/v1/auth/roles?role=dev&username=bob"), "addRole", &["role dev of user bob"]),
+        case(native("access/permissions", &json!({"role": "dev", "resource": "dev:*:*", "action": "r"})), "addPermission", &["role dev"]),
+        case(http("DELETE /nacos/v3/auth/permission?role=dev&resource=dev:*:*&action=r"), "removePermission", &["role dev"]),
+        case(http("DELETE /roster/v1/access/role-bindings?role=dev&user=bob"), "removeRole", &["role dev of user bob"]),
+        case(http("DELETE /nacos/v3/auth/user?username=bob"), "deleteUser", BOB),
+        case(native("access/revocations", &json!({"identity": format!("{issuer}#job"), "force": true})), "revokeIdentity", &["identity #job"]),
+        case(http("DELETE /roster/v1/access/revocations?identity=job"), "restoreIdentity", &["identity #job"]),
+        case(native("access/token-key", &json!({})), "changeTokenKey", &["the server"]),
     ]
 }
 
-/// Sends a request through `send`, after it has looked up the value of [`IDS`].
+#[test]
+fn each_audited_operation_has_a_case_or_a_reason() {
+    let cases = cases("");
+    for operation in OperationId::ALL.iter().filter(|id| id.is_audited()) {
+        let name = operation.name();
+        let has_case = cases.iter().any(|case| case.operation == name);
+        let reason = WITHOUT_CASE.iter().find(|(_, names)| names.contains(&name));
+        assert_eq!(has_case, reason.is_none(), "{name}: {reason:?}");
+    }
+}
+
+/// Sends a request through `send`, after it has looked up the value of [`IDS`], or the revision to
+/// restore.
 async fn send_http(
     request: &HttpRequest,
     send: impl AsyncFn(HttpRequest) -> HttpAnswer,
@@ -210,11 +304,19 @@ async fn send_http(
         let ids = Vec::from_iter(configs.map(|config| config["id"].to_string().replace('"', "")));
         request.target = request.target.replace(IDS, &ids.join(","));
     }
+    if request.target.ends_with("configs/restore") {
+        let history = HttpRequest::new("GET", "/roster/v1/configs/versions?dataId=v2");
+        let revision = &parsed(&send(history).await.text())["versions"][0]["revision"];
+        request = HttpRequest::new("POST", &request.target)
+            .json(&json!({"dataId": "v2", "revision": revision}));
+    }
     send(request).await
 }
 
-fn short(target: &str) -> String {
-    target.replace("public:DEFAULT_GROUP:", "")
+fn short(target: &str, issuer: &str) -> String {
+    target
+        .replace("public:DEFAULT_GROUP:", "")
+        .replace(issuer, "")
 }
 
 async fn list(node: &Node, admin: &str, target: &str, member: &str) -> Vec<Value> {
@@ -233,7 +335,13 @@ async fn events_of_admin(node: &Node, admin: &str) -> usize {
 
 #[tokio::test]
 async fn each_write_has_its_audit_entries_its_records_and_its_requester() {
-    let (node, admin) = start_as_recorded("an admin").await;
+    let issuer = Issuer::start().await;
+    let node = EmbeddedNode::start_with(|raw| {
+        auth_on(raw);
+        issuer.configure(raw, "platform=ROLE_ADMIN");
+    })
+    .await;
+    let admin = log_in(&node, "nacos", ADMIN).await;
     let session = Session::connect(&node).await;
     let bearer = format!("Bearer {admin}");
     let send = async |request: HttpRequest| {
@@ -243,7 +351,7 @@ async fn each_write_has_its_audit_entries_its_records_and_its_requester() {
     let audit_trail = async || list(&node, &admin, "/roster/v1/access/audit", "changes").await;
 
     let mut request_ids = BTreeSet::new();
-    for case in cases() {
+    for case in cases(&issuer.url) {
         let operation = case.operation;
         let earlier_entries = audit_trail().await;
         let earlier_events = events_of_admin(&node, &admin).await;
@@ -271,7 +379,10 @@ async fn each_write_has_its_audit_entries_its_records_and_its_requester() {
             ]);
             assert_eq!(shown, json!([operation, "nacos", 200, false]), "{entry}");
             assert_eq!(entry["requestId"], entries[0]["requestId"], "{operation}");
-            targets.push(short(entry["target"].as_str().expect("a text")));
+            targets.push(short(
+                entry["target"].as_str().expect("a text"),
+                &issuer.url,
+            ));
         }
         targets.sort();
         assert_eq!(targets, case.targets, "{operation}");
@@ -358,12 +469,12 @@ async fn a_write_gets_503_only_if_nothing_has_changed_and_504_after_a_part() {
         answer.expect("an answer")
     };
 
-    for case in cases() {
+    for case in cases("") {
         let Way::Http(request) = &case.way else {
             continue;
         };
-        // A link needs the id of a real Raft group.
-        if case.operation == "linkSite" {
+        // A link needs the id of a real Raft group, and an identity needs single sign-on.
+        if case.operation.ends_with("linkSite") || case.operation.ends_with("Identity") {
             continue;
         }
 
@@ -408,7 +519,7 @@ impl Consensus for ScriptedGroup {
 async fn a_batch_with_one_unknown_outcome_does_not_claim_that_nothing_changed() {
     let (group, mut proposals) = mpsc::channel(1);
     let (handlers, _) = Handlers::start(|_| Arc::new(ScriptedGroup(group)));
-    let import = cases().into_iter().find_map(|case| match case.way {
+    let import = cases("").into_iter().find_map(|case| match case.way {
         Way::Http(request) if case.operation == "importConfigs" => Some(request),
         _ => None,
     });
