@@ -18,10 +18,11 @@ use crate::{
     server::support::{
         ENDPOINTS, Session,
         auth::{call_signed, done, log_in, read, user},
+        encoded,
         flood::{Flood, OpenRequest},
-        instance, named, xds,
+        instance, named, parsed, xds,
     },
-    support::{Cluster, DEADLINE, MACHINE, NodeProcess, Ports, eventually, until},
+    support::{Cluster, MACHINE, NodeProcess, Ports, eventually},
 };
 
 const PASSWORD: &str = "long-enough";
@@ -35,6 +36,10 @@ struct Scene {
 
 impl Scene {
     async fn new() -> Self {
+        Self::with(&[]).await
+    }
+
+    async fn with(more_flags: &[&str]) -> Self {
         roster_process::allow_open_files(20_000).expect("is allowed");
         let flags: &[&str] = &[
             "--auth",
@@ -44,7 +49,7 @@ impl Scene {
             "--write-timeout",
             "20s",
         ];
-        let cluster = Cluster::launch(&[flags; 3]);
+        let cluster = Cluster::launch(&[[flags, more_flags].concat().as_slice(); 3]);
         for node in &cluster.nodes {
             node.wait_until_ready().await;
         }
@@ -68,10 +73,6 @@ impl Scene {
     /// of 40 kB, and reads it.
     async fn start_application(&self, user: &str, service: &str) -> FakeSdk {
         let token = log_in(self.node(), user, "pw").await;
-        self.connect_application(token, service).await
-    }
-
-    async fn connect_application(&self, token: String, service: &str) -> FakeSdk {
         let sdk = self.node().connect(JAVA).await.with_token(token);
         sdk.subscribe(service).await;
         sdk.register(service, 80).await;
@@ -100,12 +101,21 @@ impl Scene {
             report.contains(limit) && report.contains(&format!("largest holder is {holder}"))
         })
         .await;
+        self.assert_serving(limit).await;
+    }
+
+    /// Checks that a tenant is served after the `load`, and that no node has needed 1 GiB.
+    async fn assert_serving(&self, load: &str) {
         self.start_application("tenant", "orders").await;
 
+        // Other systems have no /proc.
+        if !cfg!(target_os = "linux") {
+            return;
+        }
         for node in &self.cluster.nodes {
             let stats = ProcessStats::take(node.pid()).expect("the node runs");
             let peak = stats.peak_resident_bytes >> 20;
-            println!("{limit} of {holder}: peak of {peak} MiB");
+            println!("{load}: peak of {peak} MiB");
             assert!(peak < 1024, "{peak} MiB");
         }
     }
@@ -221,8 +231,85 @@ async fn a_mesh_of_the_same_user() {
         proxies.push(stream);
         assert!(proxies.len() < 2_000, "no proxy is rejected");
     }
+    // `docs/reference/limits.md` promises about 200 that also subscribe to the clusters, which
+    // doubles their names.
     println!("{} proxies fit", proxies.len());
+    assert!(proxies.len() >= 400);
     scene.assert_contained("stream-memory", "user tenant").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs /proc, 20,000 open files and 4 GiB; run by make verify-all"]
+async fn the_documented_fleet_with_long_polls_meets_no_rejection() {
+    let _alone = MACHINE.write().await;
+    let scene = Scene::new().await;
+    let request = OpenRequest::long_poll(&scene.tenant);
+
+    let fleet = scene.flood(&request, 4_700, 1).await;
+    scene.assert_contained("stream-memory", "user tenant").await;
+    assert_eq!(fleet.iter().filter(|poll| !poll.is_closed()).count(), 4_700);
+    assert_eq!(scene.metric("roster_refused_messages_total", "").await, 0.0);
+}
+
+/// The storage, the config history and the list of failed logins, in one cluster to save time.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn full_records_harm_no_other_tenant() {
+    let _shared = MACHINE.read().await;
+    let scene = Scene::with(&["--max-storage-bytes", "16MiB"]).await;
+    let (node, admin) = (scene.node(), &scene.admin);
+
+    let publish = async |id: &str, content: &str, schema: &str| {
+        let form = encoded(&[("dataId", id), ("content", content), ("schema", schema)]);
+        let target = format!("/nacos/v1/cs/configs?tenant=full&group=g&accessToken={admin}");
+        node.http_with("POST", &target, &form).await.0
+    };
+    let versions = async |id: &str| {
+        let target = format!("/roster/v1/configs/versions?namespace=full&group=g&dataId={id}");
+        let history = parsed(&read(node, &target, admin).await);
+        history["versions"].as_array().expect("a list").len()
+    };
+    let former = "x".repeat(10_000);
+    for content in [former.as_str(), "short"] {
+        assert_eq!(publish("by-hand", content, "").await, 200);
+    }
+
+    // A schema is not compressed, so each version counts with 64 kB.
+    let schema = "x".repeat(32_000);
+    let generate = async |id: usize| {
+        for version in 0..28 {
+            let status = publish(&format!("generated-{id}"), &version.to_string(), &schema).await;
+            assert_eq!(status, 200);
+        }
+    };
+    join_all((0..40).map(generate)).await;
+    assert!(versions("generated-0").await < 28, "the history is full");
+    assert_eq!(versions("by-hand").await, 2);
+
+    let mut number = 0;
+    for content in [1_000_000, 50_000, 1].map(|bytes| "y".repeat(bytes)) {
+        while publish(&number.to_string(), &content, "").await == 200 {
+            number += 1;
+        }
+    }
+    assert_ne!(publish("by-hand", &"z".repeat(10_000), "").await, 200);
+    assert_eq!(publish("by-hand", &former, "").await, 200);
+
+    // No password is that long, so the node hashes only the guesses.
+    let too_long = "x".repeat(100);
+    for number in 0..2_200 {
+        let login = match number % 440 {
+            0 => format!("username=nacos&password=guess-{number}"),
+            _ => format!("username={number}&password={too_long}"),
+        };
+        let answer = node
+            .http_with("POST", "/nacos/v1/auth/users/login", &login)
+            .await;
+        assert_eq!(answer.0, 403);
+    }
+    let refusals = read(node, "/roster/v1/access/refusals", admin).await;
+    assert!(refusals.contains("user nacos"), "the guesses are listed");
+
+    scene.assert_serving("full records").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -232,17 +319,16 @@ async fn three_hundred_applications_start_at_once_behind_one_address() {
 
     let start = async |number: usize| {
         let service = format!("service-{number}");
-        scene
-            .connect_application(scene.tenant.clone(), &service)
-            .await
+        scene.start_application("tenant", &service).await
     };
     let _applications = join_all((0..300).map(start)).await;
     assert_eq!(scene.metric("roster_shed_connections_total", "").await, 0.0);
     assert_eq!(scene.metric("roster_refused_messages_total", "").await, 0.0);
 }
 
+/// All providers have the same address, as behind a proxy.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_silent_hosts_of_one_tenant_do_not_hide_the_frozen_provider_of_another() {
+async fn a_zone_outage_of_one_tenant_is_recognized_and_hides_no_frozen_provider_of_another() {
     let _shared = MACHINE.read().await;
     let scene = Scene::new().await;
     let other = user(scene.node(), &scene.admin, "other", "public:*:*", "rw").await;
@@ -264,11 +350,24 @@ async fn the_silent_hosts_of_one_tenant_do_not_hide_the_frozen_provider_of_anoth
     }
     let frozen = silent_provider("10.0.1.1", &scene.tenant).await;
 
-    // Without a suspicion, the node would close the connection first.
-    until("the frozen provider is suspected", DEADLINE, async || {
-        assert_eq!(frozen.stream.end(), None);
+    // The node must hear somebody, or it would doubt its own network.
+    let consumer = Session::connect(scene.node()).await;
+    let suspicions = async || {
+        call_signed(&consumer, "HealthCheckRequest", &"{}", &scene.admin).await;
         tokio::time::sleep(Duration::from_millis(200)).await;
-        (scene.metric("roster_suspicions_total", "").await == 1.0).then_some(())
+        scene.metric("roster_suspicions_total", "").await
+    };
+
+    // Without a suspicion, the node would close the connection first.
+    eventually("the frozen provider is suspected", async || {
+        assert_eq!(frozen.stream.end(), None);
+        suspicions().await > 0.0
     })
     .await;
+
+    // The hosts of the zone fell silent earlier, so their verdicts were due before.
+    for _ in 0..5 {
+        assert_eq!(suspicions().await, 1.0);
+    }
+    scene.assert_serving("silent hosts").await;
 }
