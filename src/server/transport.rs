@@ -260,10 +260,12 @@ impl App {
             // `None` if requests are not logged.
             let received_at = request_log::received();
             let is_http2 = request.version() == Version::HTTP_2;
+            // Created outside the block, which would otherwise have room for the request once more.
+            let answering = pin!(self.answer(request, &shared));
             let answer = pin!(async {
                 tokio::select! {
                     biased;
-                    response = self.answer(request, &shared) => response,
+                    response = answering => response,
                     () = connection.memory().shed() => http::timed_out(),
                 }
             });
