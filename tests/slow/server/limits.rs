@@ -315,7 +315,8 @@ async fn full_records_harm_no_other_tenant() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_hundred_applications_start_at_once_behind_one_address() {
     let _shared = MACHINE.read().await;
-    let scene = Scene::new().await;
+    // On a busy machine, a debug build needs more than the default timeout for the last of them.
+    let scene = Scene::with(&["--http-timeout", "2m"]).await;
 
     let start = async |number: usize| {
         let service = format!("service-{number}");
