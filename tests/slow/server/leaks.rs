@@ -167,7 +167,7 @@ impl Scene {
 /// Creates a service with the instance of the examples, health checks and a config.
 async fn plant(node: &Node, admin: &str, [namespace, group, service]: Names, mark: &str) {
     let post = async |path: &str, mut body: Value| {
-        (body["namespace"], body["group"]) = (namespace.into(), group.into());
+        body["namespace"] = namespace.into();
         let (status, text) = ask(
             node,
             "POST",
@@ -181,7 +181,7 @@ async fn plant(node: &Node, admin: &str, [namespace, group, service]: Names, mar
     for ip in ["10.0.0.1", mark] {
         post(
             "instances",
-            json!({"service": service, "ip": ip, "port": 8080, "metadata": {"mark": mark}}),
+            json!({"group": group, "service": service, "ip": ip, "port": 8080, "metadata": {"mark": mark}}),
         )
         .await;
         let checker = match ip == mark {
@@ -190,13 +190,13 @@ async fn plant(node: &Node, admin: &str, [namespace, group, service]: Names, mar
         };
         post(
             "services/check",
-            json!({"service": service, "cluster": if ip == mark { mark } else { "DEFAULT" }, "checker": checker}),
+            json!({"group": group, "service": service, "cluster": if ip == mark { mark } else { "DEFAULT" }, "checker": checker}),
         )
         .await;
     }
     post(
         "configs/apply",
-        json!({"publish": [{"dataId": service, "content": mark}]}),
+        json!({"publish": [{"group": group, "dataId": service, "content": mark}]}),
     )
     .await;
 }
