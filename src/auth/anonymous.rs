@@ -3,11 +3,11 @@
 //! Such a caller gets a session like a user. So the same code checks its permissions, and applies
 //! changed grants to its connections and streams.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 use compact_str::CompactString;
 use roster_engine::acl::{Account, AnonymousAccess, Session};
-use roster_model::ANONYMOUS_USER;
+use roster_model::{ANONYMOUS_USER, ResourceKind};
 use roster_runtime::Source;
 
 use crate::{AuthError, Authorizer, Credentials, IssuedToken, LIFETIME};
@@ -49,6 +49,20 @@ impl Authorizer {
             Some(access) => access.namespaces(),
             None => &[],
         }
+    }
+
+    /// Whether applications without credentials can use at least a part of a namespace, because of
+    /// the settings or of a permission of their role.
+    pub fn allows_anonymous_access(&self, namespace: &str) -> bool {
+        let Ok(session) = self.anonymous_session(Ipv4Addr::UNSPECIFIED.into()) else {
+            return false;
+        };
+        let rules = self.rules();
+        rules.permissions_of(&session.user).any(|permission| {
+            [ResourceKind::Services, ResourceKind::Configs]
+                .into_iter()
+                .any(|kind| permission.resource.touches(kind, Some(namespace)))
+        })
     }
 
     /// The answer to a client that logs in although it has neither a name nor a password. SDKs

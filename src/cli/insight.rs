@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE, shell_quote};
 use roster_process::terminal::say;
 use roster_schema::{
-    AffectedService, ConfigRollback, DependencyEntry, LossParams, ServiceName, ServiceParams,
-    SuspectedChange, endpoints,
+    AffectedService, ConfigRollback, DependencyEntry, ListenedConfig, LossParams, ServiceName,
+    ServiceParams, SuspectedChange, endpoints,
 };
 
 use crate::{
@@ -144,8 +144,44 @@ pub(super) async fn dependencies(
     }
     warn_if_filtered(answer.filtered_by_permissions);
     warn_of_missing_nodes(&answer.unresponsive_nodes, &answer.down_nodes);
-    target.report(
-        &answer,
-        &format!("{table}\nThese are subscriptions, not measured calls."),
-    )
+
+    let mut parts = vec![format!(
+        "{table}\nThese are subscriptions, not measured calls."
+    )];
+    if !answer.configs.is_empty() {
+        parts.push(format_listened_configs(&answer.configs));
+    }
+    if answer.configs_truncated {
+        say(format_args!(
+            "The service has too many hosts or configs, so some configs may be missing."
+        ));
+    }
+    target.report(&answer, &parts.join("\n\n"))
+}
+
+/// The table of the configs that the hosts of a service listen to.
+fn format_listened_configs(configs: &[ListenedConfig]) -> String {
+    let mut table = table(&["NAMESPACE", "GROUP", "CONFIG", "LISTENERS", "DETAILS"]);
+    for entry in configs {
+        let mut details = Vec::new();
+        if !entry.exists {
+            details.push("does not exist".to_owned());
+        }
+        for name in &entry.gray_releases {
+            details.push(format!("gray release {name}"));
+        }
+        if entry.outdated_count > 0 {
+            details.push(format!("{} outdated", entry.outdated_count));
+        }
+
+        let config = &entry.config;
+        table.add_row(row(&[
+            &config.namespace,
+            &config.group,
+            &config.data_id,
+            &entry.listener_count,
+            &details.join(", "),
+        ]));
+    }
+    format!("{table}\nListeners are matched by IP address, so they may include other applications.")
 }

@@ -102,10 +102,18 @@ async fn remove(id: &str, plan: &PlanArgs, target: &ApiArgs) -> anyhow::Result<E
 async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let list = target.call(endpoints::LIST_NAMESPACES, &NoInput).await?;
 
-    let mut table = table(&["ID", "NAME", "CREATED", "DESCRIPTION"]);
+    let has_open_namespaces = list.namespaces.iter().any(|entry| entry.anonymous_access);
+    let mut columns = vec!["ID", "NAME", "CREATED"];
+    columns.extend(has_open_namespaces.then_some("ANONYMOUS ACCESS"));
+    columns.push("DESCRIPTION");
+
+    let mut table = table(&columns);
     for entry in &list.namespaces {
         let description = entry.description.as_deref().unwrap_or_default();
-        table.add_row(row(&[&entry.id, &entry.name, &entry.created, &description]));
+        let mut cells = row(&[&entry.id, &entry.name, &entry.created]);
+        cells.extend(has_open_namespaces.then(|| entry.anonymous_access.to_string()));
+        cells.extend(row(&[&description]));
+        table.add_row(cells);
     }
     if list.namespaces.len() >= LISTED_NAMESPACES {
         say(format_args!(

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use roster_process::terminal::say;
 use roster_schema::{
-    FoundService, InstancePageParams, ProtectionRequest, ServiceListParams, ServiceReference,
-    ServiceSearchParams, ServiceSearchResult, endpoints,
+    FoundService, InstanceAvailability, InstancePageParams, ProtectionRequest, ServiceListParams,
+    ServiceReference, ServiceSearchParams, ServiceSearchResult, endpoints,
 };
 use serde_json::json;
 
@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum ServiceCommand {
-    /// List the services of a namespace.
+    /// List the services of a namespace, with how many of their instances receive traffic.
     List {
         /// Namespace of the services.
         #[arg(long, short, default_value = roster_model::DEFAULT_NAMESPACE)]
@@ -57,7 +57,8 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// List the services that subscribe to a service, and those that it subscribes to.
+    /// List the services that subscribe to a service, those that it subscribes to, and the configs
+    /// that its hosts listen to.
     Dependencies {
         /// Name of the service, without its group.
         service: String,
@@ -187,19 +188,31 @@ async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     };
     let list = target.call(endpoints::LIST_SERVICES, &params).await?;
 
-    let mut table = table(&["GROUP", "NAME", "INSTANCES", "SUBSCRIBERS"]);
-    for entry in &list.services {
+    let details: Vec<String> = list
+        .services
+        .iter()
+        .map(|entry| availability_details(&entry.availability).join(", "))
+        .collect();
+    let has_details = details.iter().any(|details| !details.is_empty());
+    let mut columns = vec!["GROUP", "NAME", "INSTANCES", "AVAILABLE", "SUBSCRIBERS"];
+    columns.extend(has_details.then_some("DETAILS"));
+
+    let mut table = table(&columns);
+    for (entry, details) in list.services.iter().zip(details) {
         let subscribers = if list.unresponsive_nodes.is_empty() && list.down_nodes.is_empty() {
             entry.subscriber_count.to_string()
         } else {
             format!("at least {}", entry.subscriber_count)
         };
-        table.add_row(row(&[
+        let mut cells = row(&[
             &entry.service.group,
             &entry.service.name,
             &entry.instance_count,
+            &entry.availability.available_count,
             &subscribers,
-        ]));
+        ]);
+        cells.extend(has_details.then_some(details));
+        table.add_row(cells);
     }
 
     warn_of_missing_nodes(&list.unresponsive_nodes, &list.down_nodes);
@@ -231,7 +244,7 @@ pub(super) async fn find(
     Ok(found)
 }
 
-/// Prints up to `limit` matching services, with their health and what has matched.
+/// Prints up to `limit` matching services, with their availability and what has matched.
 async fn search(
     params: ServiceSearchParams,
     limit: usize,
@@ -239,13 +252,13 @@ async fn search(
 ) -> anyhow::Result<ExitCode> {
     let found = find(params, limit, target).await?;
 
-    let mut table = table(&["NAMESPACE", "GROUP", "NAME", "HEALTHY", "MATCHING"]);
+    let mut table = table(&["NAMESPACE", "GROUP", "NAME", "AVAILABLE", "MATCHING"]);
     for hit in &found.services {
         table.add_row(row(&[
             &hit.service.namespace,
             &hit.service.group,
             &hit.service.name,
-            &describe_health(hit),
+            &describe_availability(hit),
             &hit.matching.as_deref().unwrap_or_default(),
         ]));
     }
@@ -258,21 +271,44 @@ async fn search(
     target.report(&found, &table.to_string())
 }
 
-/// How many instances of a service are healthy, or why it has none.
-fn describe_health(hit: &FoundService) -> String {
+/// How many instances of a service are available, and why the others are not.
+fn describe_availability(hit: &FoundService) -> String {
     match hit.instance_count {
         0 if hit.failing => "all lost".to_owned(),
         0 if hit.vanished => "vanished".to_owned(),
-        total if hit.not_checked_count > 0 => {
-            let healthy = hit.healthy_count.saturating_sub(hit.not_checked_count);
-            format!(
-                "{healthy} of {total}, {} not checked",
-                hit.not_checked_count
-            )
+        total => {
+            let mut parts = vec![format!("{} of {total}", hit.availability.available_count)];
+            parts.extend(availability_details(&hit.availability));
+            parts.extend(nonzero_counts(&[
+                (hit.not_checked_count, "not checked"),
+                (hit.lost_count, "lost"),
+            ]));
+            parts.join(", ")
         }
-        total if hit.lost_count > 0 => {
-            format!("{} of {total}, {} lost", hit.healthy_count, hit.lost_count)
-        }
-        total => format!("{} of {total}", hit.healthy_count),
     }
+}
+
+/// Why instances receive no traffic, or do although they are unhealthy. Example: `2 drained`.
+fn availability_details(counts: &InstanceAvailability) -> Vec<String> {
+    nonzero_counts(&[
+        (counts.maintenance_count, "in maintenance"),
+        (counts.drained_count, "drained"),
+        (counts.disabled_count, "disabled"),
+        (counts.zero_weight_count, "with weight 0"),
+        (counts.unhealthy_count, "unhealthy"),
+        (counts.failed_over_count, "unused after a site failover"),
+        (
+            counts.protected_count,
+            "unhealthy but kept by the protection threshold",
+        ),
+    ])
+}
+
+/// Each count that is not 0, followed by its label.
+fn nonzero_counts(counts: &[(usize, &str)]) -> Vec<String> {
+    counts
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, label)| format!("{count} {label}"))
+        .collect()
 }

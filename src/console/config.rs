@@ -1,6 +1,7 @@
 //! One config: its editor, gray releases, listeners and versions.
 
 use askama::Template;
+use compact_str::CompactString;
 use roster_engine::acl::OperationId;
 use roster_model::{ConfigFormat, ConfigKey, ResourceKind};
 use roster_schema::{
@@ -12,7 +13,7 @@ use crate::{
     frame::{Frame, PAGE_SIZE, Section},
     links::{self, url},
     page_context::{PageContext, PageError, PageResult, none_if},
-    widgets::Texts,
+    widgets::{Badge, Texts, sum_of_nodes},
 };
 
 /// Reads a version of a config with its content. An empty `revision` means the current version, and
@@ -69,6 +70,8 @@ struct ConfigPage<'a> {
     compared: Option<(u64, ContentDiff)>,
     versions: Vec<HistoricalVersion>,
     listeners: ConfigListenerList,
+    /// The MD5 of what `roster config apply` last wrote, if it manages the config.
+    applied_md5: Option<CompactString>,
 }
 
 impl ConfigPage<'_> {
@@ -107,6 +110,43 @@ impl ConfigPage<'_> {
         self.running()
             .filter(|version| !version.gray.is_empty())
             .collect()
+    }
+
+    /// Formats a number of listeners. It is a lower bound unless all nodes have answered.
+    fn format_listeners(&self, count: usize) -> String {
+        let list = &self.listeners;
+        let is_complete = list.unresponsive_nodes.is_empty() && list.down_nodes.is_empty();
+        sum_of_nodes(count, is_complete)
+    }
+
+    /// The number of all listeners.
+    fn listener_count(&self) -> String {
+        self.format_listeners(self.listeners.listeners.len())
+    }
+
+    /// The number of listeners that get a gray release instead of the config.
+    fn listener_count_of(&self, gray: &ConfigVersion) -> String {
+        let listeners = self.listeners.listeners.iter();
+        self.format_listeners(listeners.filter(|entry| entry.gray == gray.gray).count())
+    }
+
+    /// The number of listeners that do not have the content that they should get.
+    fn outdated_count(&self) -> usize {
+        let listeners = self.listeners.listeners.iter();
+        listeners.filter(|entry| !entry.current).count()
+    }
+
+    /// Whether `roster config apply` manages the config, and whether it has drifted since.
+    fn management(&self) -> Badge {
+        let Some(applied_md5) = &self.applied_md5 else {
+            return Badge::idle(self.frame.t("not-managed"));
+        };
+        let current = self.running().find(|version| version.gray.is_empty());
+        if current.is_some_and(|version| version.md5 == *applied_md5) {
+            Badge::good(self.frame.t("managed"))
+        } else {
+            Badge::weak(self.frame.t("managed-with-drift"))
+        }
     }
 
     /// The URL at `path` for one revision, or for the changes from the first to the second of two
@@ -173,6 +213,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         compared: None,
         versions: Vec::new(),
         listeners: ConfigListenerList::default(),
+        applied_md5: None,
     };
     if is_new {
         return Ok(page.render()?);
@@ -187,6 +228,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         read_document(context, &config, revision),
     )?;
     page.versions = history.versions;
+    page.applied_md5 = history.applied_md5;
     page.listeners = listeners;
     page.shown = shown;
 

@@ -75,7 +75,7 @@ impl Section {
     }
 
     /// The path of the first page of the section.
-    fn path(self) -> &'static str {
+    pub(super) fn path(self) -> &'static str {
         match self {
             Self::None | Self::Overview => ROOT,
             Self::Services => "/console/services",
@@ -253,6 +253,12 @@ impl Frame<'_> {
     /// Whether the page is about all namespaces.
     pub(super) fn is_about_all_namespaces(&self) -> bool {
         self.context.namespace() == "*"
+    }
+
+    /// Whether applications can use a namespace without credentials.
+    pub(super) fn allows_anonymous_access(&self, namespace: &str) -> bool {
+        let mut namespaces = self.namespaces.iter();
+        namespaces.any(|entry| entry.id == namespace && entry.anonymous_access)
     }
 
     /// Whether the namespace of the page is missing in the switch, because nothing exists in it

@@ -14,12 +14,18 @@ use crate::{
 #[template(path = "namespaces.html")]
 struct NamespacesPage<'a> {
     frame: Frame<'a>,
+    /// Whether any listed namespace allows anonymous access.
+    has_anonymous_access: bool,
 }
 
 /// `GET /console/namespaces`: the namespaces in which the visitor may read something.
 pub(super) async fn show(context: &PageContext) -> PageResult {
     Ok(NamespacesPage {
         frame: context.frame(Section::Namespaces, context.t("namespaces")),
+        has_anonymous_access: context
+            .namespaces
+            .iter()
+            .any(|entry| entry.anonymous_access),
     }
     .render()?)
 }

@@ -20,7 +20,10 @@ use crate::{
     incidents::{harmless_losses, read_incidents},
     links,
     page_context::{PageContext, PageError, PageResult},
-    services::{found_state, has_no_service, key_figures, matched_text},
+    services::{
+        availability_details, found_state, has_no_service, key_figures, matched_text,
+        subscriber_count,
+    },
     widgets::{Badge, KeyFigure, Texts},
 };
 

@@ -21,9 +21,9 @@ use roster_engine::acl::OperationId;
 use roster_model::{Action, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, ResourceKind, ServiceKey};
 use roster_ops::configs::compare::compare;
 use roster_schema::{
-    ClusterVerdict, ConfigReference, ContentDiff, Endpoint, EndpointInput, EndpointMethod,
-    EndpointRequest, ErrorCode, ErrorResponse, NamespaceEntry, NoInput, ServiceName, SortOrder,
-    endpoints,
+    ClusterVerdict, ConfigListParams, ConfigReference, ContentDiff, Endpoint, EndpointInput,
+    EndpointMethod, EndpointRequest, ErrorCode, ErrorResponse, NamespaceEntry, NoInput,
+    ServiceName, ServiceSearchParams, SortOrder, endpoints,
 };
 use thiserror::Error;
 
@@ -397,7 +397,7 @@ impl PageContext {
 
     /// Reads the visitor's namespaces, and checks `home`. It stays the one that the visitor chose,
     /// if that is among them. Otherwise it is the first one in which the visitor may read services,
-    /// or else configs.
+    /// or else configs. The lists of services and of configs prefer one in which they are not empty.
     async fn load_namespaces(&mut self) {
         // A node that is loading has no list, but can still show its cluster.
         self.namespaces = self
@@ -406,16 +406,67 @@ impl PageContext {
             .unwrap_or_default()
             .namespaces;
         let mut ids = self.namespaces.iter().map(|one| one.id.as_str());
-        if !ids.clone().any(|id| id == self.home) {
-            let with_services = ids.clone().find(|id| {
-                self.principal
-                    .may_read_some(ResourceKind::Services, Some(id))
-            });
-            self.home = with_services
-                .or(ids.next())
-                .unwrap_or(DEFAULT_NAMESPACE)
-                .to_owned();
+        if ids.clone().any(|id| id == self.home) {
+            return;
         }
+
+        let with_services = ids.clone().find(|id| {
+            self.principal
+                .may_read_some(ResourceKind::Services, Some(id))
+        });
+        self.home = with_services
+            .or(ids.next())
+            .unwrap_or(DEFAULT_NAMESPACE)
+            .to_owned();
+        if let Some(namespace) = self.nonempty_namespace().await {
+            self.home = namespace.into();
+        }
+    }
+
+    /// For a list of services or configs whose URL names no namespace: `home` if the list has an
+    /// entry there, and otherwise the first namespace in which it has one.
+    async fn nonempty_namespace(&self) -> Option<CompactString> {
+        let kind = match self.uri.path() {
+            path if path == Section::Services.path() => ResourceKind::Services,
+            path if path == Section::Configs.path() => ResourceKind::Configs,
+            _ => return None,
+        };
+        if !self.param("namespace").is_empty() || self.namespaces.len() < 2 {
+            return None;
+        }
+
+        if self.principal.may_read_some(kind, Some(&self.home))
+            && let Some(home) = self.namespace_of_first(kind, &self.home).await
+        {
+            return Some(home);
+        }
+        self.namespace_of_first(kind, "*").await
+    }
+
+    /// The namespace of the first service or config that the visitor may read in `namespace`, or in
+    /// any for `*`. Errors are ignored, because the page itself reports them.
+    async fn namespace_of_first(
+        &self,
+        kind: ResourceKind,
+        namespace: &str,
+    ) -> Option<CompactString> {
+        if kind == ResourceKind::Configs {
+            let params = ConfigListParams {
+                namespace: namespace.into(),
+                limit: 1.into(),
+                ..Default::default()
+            };
+            let mut list = self.ask(endpoints::LIST_CONFIGS, &params).await.ok()?;
+            return Some(list.configs.pop()?.config.namespace);
+        }
+
+        let params = ServiceSearchParams {
+            namespace: namespace.into(),
+            limit: 1.into(),
+            ..Default::default()
+        };
+        let mut found = self.ask(endpoints::SEARCH_SERVICES, &params).await.ok()?;
+        Some(found.services.pop()?.service.namespace)
     }
 
     /// The parameter `page` of a paged list, from 1. It is 1 if the parameter is missing or

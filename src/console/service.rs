@@ -1,6 +1,7 @@
 //! One service: its instances, its callers, its subscribers, and what happened.
 
 use askama::Template;
+use roster_model::ResourceKind;
 use roster_schema::{
     ErrorCode, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals, ServiceInstance,
     ServiceName, ServiceParams, SubscriberList, endpoints,
@@ -14,7 +15,7 @@ use crate::{
     incidents::{harmless_losses, read_incidents},
     links::{self, service_query},
     page_context::{PageContext, PageResult},
-    services::service_state,
+    services::{availability_details, service_state},
     widgets::{Badge, KeyFigure, Texts},
 };
 
@@ -77,6 +78,8 @@ struct ServicePage<'a> {
     figures: [KeyFigure; 5],
     readers: SubscriberList,
     graph: DependencyGraph,
+    /// Whether the visitor's permissions may hide configs that the instances listen to.
+    may_hide_configs: bool,
     charts: Option<Charts>,
     may_change: bool,
     events: Option<EventTable>,
@@ -145,6 +148,9 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         graph: DependencyGraph {
             list: dependencies?,
         },
+        may_hide_configs: context
+            .principal
+            .has_filtered_view(ResourceKind::Configs, None),
         charts: charts?,
         pager: Pager::new("/console/service", &pager_query, page_number, listing.count),
         readers,
@@ -171,7 +177,11 @@ fn key_figures(
             totals.healthy_count - totals.not_checked_count,
             "#instances",
         ),
-        KeyFigure::new(context.t("callable"), totals.callable_count, "#instances"),
+        KeyFigure::new(
+            context.t("available"),
+            totals.availability.available_count,
+            "#instances",
+        ),
         KeyFigure::of_failures(context.t("missing"), totals.lost_count, "#instances"),
         KeyFigure::of_nodes(
             context.t("subscribers"),

@@ -9,7 +9,8 @@ use askama::Template;
 use roster_model::{Language, ResourceKind};
 use roster_schema::{
     ClientSearchParams, ClientSearchResult, ConfigList, ConfigListParams, FoundService,
-    InstanceTotals, ServiceName, ServiceSearchParams, ServiceSearchResult, endpoints,
+    InstanceAvailability, InstanceTotals, ServiceName, ServiceSearchParams, ServiceSearchResult,
+    endpoints,
 };
 
 use crate::{
@@ -17,7 +18,7 @@ use crate::{
     incidents::{harmless_losses, read_incidents},
     links::{self, url},
     page_context::{PageContext, PageError, PageResult},
-    widgets::{Badge, KeyFigure, Texts},
+    widgets::{Badge, KeyFigure, Texts, sum_of_nodes},
 };
 
 /// The most configs that a search shows.
@@ -68,6 +69,8 @@ pub(super) fn service_state(language: Language, totals: &InstanceTotals) -> Badg
         Badge::weak(language.t("some-lost"))
     } else if totals.healthy_count < totals.instance_count {
         Badge::weak(language.t("some-healthy"))
+    } else if totals.availability.available_count < totals.instance_count {
+        Badge::weak(language.t("partly-available"))
     } else if totals.not_checked_count > 0 {
         Badge::idle(language.t("not-checked"))
     } else {
@@ -94,9 +97,44 @@ pub(super) fn found_state(
         not_checked_count: found.not_checked_count,
         callable_count: found.callable_count,
         lost_count: found.lost_count,
+        availability: found.availability,
         ..Default::default()
     };
     service_state(frame.language, &totals)
+}
+
+/// Why instances receive no traffic, or do although they are unhealthy. Example: `2 drained`.
+/// Empty if all instances are healthy and available.
+pub(super) fn availability_details(frame: &Frame<'_>, counts: &InstanceAvailability) -> String {
+    let mut parts = Vec::new();
+    if let count @ 1.. = counts.maintenance_count {
+        parts.push(frame.t_with("count-in-maintenance", "count", count));
+    }
+    if let count @ 1.. = counts.drained_count {
+        parts.push(frame.t_with("count-drained", "count", count));
+    }
+    if let count @ 1.. = counts.disabled_count {
+        parts.push(frame.t_with("count-disabled", "count", count));
+    }
+    if let count @ 1.. = counts.zero_weight_count {
+        parts.push(frame.t_with("count-zero-weight", "count", count));
+    }
+    if let count @ 1.. = counts.unhealthy_count {
+        parts.push(frame.t_with("count-unhealthy", "count", count));
+    }
+    if let count @ 1.. = counts.failed_over_count {
+        parts.push(frame.t_with("count-failed-over", "count", count));
+    }
+    if let count @ 1.. = counts.protected_count {
+        parts.push(frame.t_with("count-protected", "count", count));
+    }
+    parts.join(" · ")
+}
+
+/// The number of subscribers of a service. It is a lower bound unless all nodes have answered.
+pub(super) fn subscriber_count(page: &ServiceSearchResult, found: &FoundService) -> String {
+    let is_complete = page.unresponsive_nodes.is_empty() && page.down_nodes.is_empty();
+    sum_of_nodes(found.subscriber_count.unwrap_or_default(), is_complete)
 }
 
 /// The text that matched the search, such as an address. None if the name of the service shows the
@@ -189,6 +227,7 @@ impl<'a> SearchForm<'a> {
             query: self.words.into(),
             failing: self.failing.into(),
             unhealthy: self.unhealthy.into(),
+            subscribers: true.into(),
             after: self.after.into(),
             sort: self.sort.into(),
             ..Default::default()

@@ -149,8 +149,7 @@ impl KeyFigure {
 
     /// A sum over the nodes. Unless all have answered, it is shown as a lower bound.
     pub(super) fn of_nodes(label: Label, sum: u64, is_complete: bool, href: &str) -> Self {
-        let sign = if is_complete { "" } else { "≥ " };
-        Self::text(label, format!("{sign}{}", grouped(sum)), href)
+        Self::text(label, sum_of_nodes(sum, is_complete), href)
     }
 
     /// The number of things that are wrong. It is red unless it is 0.
@@ -160,6 +159,12 @@ impl KeyFigure {
             ..Self::new(label, count, href)
         }
     }
+}
+
+/// Formats a sum over the nodes. Unless all have answered, it is a lower bound.
+pub(super) fn sum_of_nodes(sum: impl Display, is_complete: bool) -> String {
+    let sign = if is_complete { "" } else { "≥ " };
+    format!("{sign}{}", grouped(sum))
 }
 
 /// A number with a comma between thousands.

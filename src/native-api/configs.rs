@@ -178,8 +178,12 @@ pub(crate) async fn history(
             by: (&end.by).into(),
         }),
     });
+
+    let configs = context.api.reader(&key).committed_configs()?;
+    let applied = configs.last_applied(&key);
     Ok(ConfigVersionList {
         versions: versions.collect(),
+        applied_md5: applied.map(|applied| applied.md5.clone()),
     })
 }
 

@@ -1,5 +1,6 @@
 //! Losses, dependencies and trends: what broke, whom it hurts, and how it developed.
 
+use futures_util::future::try_join;
 use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_model::Millis;
 use roster_ops::trend::{LONGEST_PERIOD, ServiceTrend};
@@ -28,21 +29,30 @@ pub(crate) async fn losses(context: &Context, params: LossParams) -> ApiResult<I
 }
 
 /// `GET /roster/v1/services/dependencies?namespace=&group=&service=`: who calls a service and what
-/// it calls, judging by subscriptions.
+/// it calls, judging by subscriptions, and which configs its hosts listen to.
 pub(crate) async fn dependencies(
     context: &Context,
     params: ServiceParams,
 ) -> ApiResult<DependencyList> {
     let service = resolve::known_service(context, &params.service).await?;
-    let (dependencies, missing) = context
-        .api
-        .dependencies(&context.principal, service)
-        .await?;
+    let (api, principal) = (&context.api, &context.principal);
+    let ((dependencies, mut missing), listened) = try_join(
+        api.dependencies(principal, &service),
+        api.configs().of_service(principal, &service),
+    )
+    .await?;
+    for node in listened.unresponsive_nodes {
+        if !missing.silent.contains(&node) {
+            missing.silent.push(node);
+        }
+    }
 
     Ok(DependencyList {
         subscriber_count: dependencies.subscribers,
         callers: dependencies.callers,
         callees: dependencies.callees,
+        configs: listened.configs,
+        configs_truncated: listened.is_truncated,
         filtered_by_permissions: dependencies.is_filtered,
         truncated: dependencies.is_cut,
         unresponsive_nodes: missing.silent,

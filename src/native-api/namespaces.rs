@@ -19,12 +19,14 @@ use crate::{not_blank, plans::Prepared, resolve};
 pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<NamespaceList> {
     let mut namespaces = Vec::new();
     for (id, details) in context.api.visible_namespaces(&context.principal)? {
+        let anonymous_access = context.api.authorizer.allows_anonymous_access(&id);
         let entry = match details {
             Some(namespace) => NamespaceEntry {
                 id,
                 name: namespace.name,
                 description: namespace.description,
                 created: true,
+                anonymous_access,
             },
             // Nobody created it: it is the default one, used by clients, or named in a permission.
             None => NamespaceEntry {
@@ -32,6 +34,7 @@ pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<NamespaceLi
                 id,
                 description: None,
                 created: false,
+                anonymous_access,
             },
         };
 

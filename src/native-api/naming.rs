@@ -17,7 +17,7 @@ use roster_model::{
     Address, ClientId, ClusterFilter, HostPort, Instance, InstanceId, Metadata, MetadataOperation,
     ParamName, PersistentOperation, Proposal, Published, ServiceKey, check_param, limits,
 };
-use roster_ops::reads::AllServices;
+use roster_ops::{disabled::availability, reads::AllServices};
 use roster_schema::{
     CHANGED, ChangeResponse, DeregistrationParams, DeregistrationResponse, ErrorCode, InstanceList,
     InstanceListParams, ProtectionRequest, ProtectionResponse, RegistrationRequest,
@@ -64,34 +64,43 @@ pub(crate) async fn services(
 
     let (subscribers, missing) = context.api.subscriber_counts(&namespace).await?;
 
-    let mut list = ServiceList {
-        unresponsive_nodes: missing.silent,
-        down_nodes: missing.down,
-        ..ServiceList::default()
-    };
-    let mut previous = None;
-    for service in context.api.services(&namespace)? {
-        let position = Some((service.key.group.clone(), service.key.name.clone()));
-        if position <= after {
-            continue;
-        }
-        let view = service.view();
-        if !view.listed {
-            continue;
-        }
-        if list.services.len() == limit {
-            list.next = previous.as_ref().map(encode_cursor);
-            break;
-        }
+    // Counting visits each instance, which takes too long for a worker of the runtime.
+    let api = context.api.clone();
+    let build_page = move || {
+        let mut list = ServiceList {
+            unresponsive_nodes: missing.silent,
+            down_nodes: missing.down,
+            ..ServiceList::default()
+        };
+        let mut previous = None;
+        for service in api.services(&namespace)? {
+            let position = Some((service.key.group.clone(), service.key.name.clone()));
+            if position <= after {
+                continue;
+            }
+            let view = service.view();
+            if !view.listed {
+                continue;
+            }
+            if list.services.len() == limit {
+                list.next = previous.as_ref().map(encode_cursor);
+                break;
+            }
 
-        list.services.push(ServiceListEntry {
-            service: (&*service.key).into(),
-            instance_count: view.local_instances(),
-            subscriber_count: subscribers.get(&*service.key).copied().unwrap_or_default(),
-        });
-        previous = position;
-    }
-    Ok(list)
+            list.services.push(ServiceListEntry {
+                service: (&*service.key).into(),
+                instance_count: view.local_instances(),
+                availability: availability(&view),
+                subscriber_count: subscribers.get(&*service.key).copied().unwrap_or_default(),
+            });
+            previous = position;
+        }
+        Ok(list)
+    };
+    context
+        .api
+        .work_on_configs(&context.principal, build_page)
+        .await?
 }
 
 /// `GET /roster/v1/instances?service=&group=&namespace=&clusters=&healthyOnly=&consistency=`: lists

@@ -3,16 +3,17 @@
 use compact_str::CompactString;
 use roster_api::http::{ApiResult, context::Context};
 use roster_auth::Principal;
-use roster_engine::acl::OperationId;
-use roster_model::{Address, ResourceKind, limits};
+use roster_engine::{acl::OperationId, registry::ServiceView};
+use roster_model::{Address, ResourceKind, ServiceKey, limits};
 use roster_ops::{
     Ops,
+    disabled::availability,
     reads::AllServices,
     search::{CursorError, SearchHit, SearchIndex, SearchQuery},
 };
 use roster_schema::{
-    AddressInCluster, FoundService, ServiceSearchParams, ServiceSearchResult, ServiceTotals,
-    SortOrder,
+    AddressInCluster, FoundService, InstanceAvailability, ServiceSearchParams, ServiceSearchResult,
+    ServiceTotals, SortOrder,
 };
 
 use crate::{
@@ -36,9 +37,16 @@ pub(crate) async fn search(
     let filtered_by_permissions = context
         .principal
         .has_filtered_view(ResourceKind::Services, query.namespace.as_deref());
-    let order = params
-        .sort
-        .parse_order(&["name", "state", "healthy", "instances"])?;
+    let columns = [
+        "name",
+        "group",
+        "state",
+        "available",
+        "healthy",
+        "instances",
+    ];
+    let order = params.sort.parse_order(&columns)?;
+    let with_subscribers = params.subscribers.parse_or(false)?;
 
     let api = context.api.clone();
     let principal = context.principal.clone();
@@ -61,9 +69,15 @@ pub(crate) async fn search(
                 next: next.as_ref().map(encode_cursor),
                 totals,
                 filtered_by_permissions,
+                ..ServiceSearchResult::default()
             })
         });
-    search.await?.map_err(|CursorError| invalid_cursor())
+    let mut page = search.await?.map_err(|CursorError| invalid_cursor())?;
+
+    if with_subscribers {
+        add_subscriber_counts(context, &mut page).await?;
+    }
+    Ok(page)
 }
 
 /// Sorts all matches, and returns the page that the query asks for with the position of the next
@@ -78,6 +92,8 @@ fn sorted_page(
 
     match order.column.as_str() {
         "name" => order.sort(&mut services, |found| found.service.name.to_lowercase()),
+        "group" => order.sort(&mut services, |found| found.service.group.to_lowercase()),
+        "available" => order.sort(&mut services, |found| found.availability.available_count),
         "healthy" => order.sort(&mut services, |found| {
             found.healthy_count - found.not_checked_count
         }),
@@ -90,6 +106,7 @@ fn sorted_page(
                 !found.failing,
                 found.lost_count == 0,
                 is_healthy,
+                found.availability.available_count == found.instance_count,
                 found.instance_count > 0,
                 is_checked,
             )
@@ -150,17 +167,57 @@ fn may_list(principal: &Principal, namespace: &str) -> bool {
         .is_some()
 }
 
-/// How many instances of a found service are not checked. The index cannot know that, because it
-/// also depends on the switches.
-fn count_not_checked(ops: &Ops, principal: &Principal, hit: &SearchHit) -> Option<usize> {
+/// The current view of a found service. It has what the index cannot know, such as drains and the
+/// settings of health checks. `None` if the service is gone.
+fn view_of(ops: &Ops, principal: &Principal, hit: &SearchHit) -> Option<ServiceView> {
     let readable = principal.filter(OperationId::Subscribe, &*hit.service)?;
     let (_, view) = ops.service(&readable).ok()??;
-    // The view may be newer than the index.
-    Some(ops.not_checked(&view).len().min(hit.healthy))
+    Some(view)
+}
+
+/// The availability of a found service. Its instances are scanned only if some are unavailable.
+fn availability_of(hit: &SearchHit, view: &ServiceView) -> InstanceAvailability {
+    if hit.callable < hit.instances || view.is_failed_over() {
+        return availability(view);
+    }
+    InstanceAvailability {
+        available_count: hit.callable,
+        ..InstanceAvailability::default()
+    }
+}
+
+/// Adds to the services of a page the numbers of their subscribers on all nodes.
+async fn add_subscriber_counts(context: &Context, page: &mut ServiceSearchResult) -> ApiResult<()> {
+    let key_of = |found: &FoundService| ServiceKey {
+        namespace: found.service.namespace.clone(),
+        group: found.service.group.clone(),
+        name: found.service.name.clone(),
+    };
+    let principal = &context.principal;
+    let readable: Vec<_> = page
+        .services
+        .iter()
+        .filter_map(|found| principal.filter(OperationId::ListSubscribingClients, key_of(found)))
+        .collect();
+    let (counts, missing) = context.api.subscriber_counts_of(&readable).await?;
+
+    for found in &mut page.services {
+        found.subscriber_count = Some(counts.get(&key_of(found)).copied().unwrap_or_default());
+    }
+    page.unresponsive_nodes = missing.silent;
+    page.down_nodes = missing.down;
+    Ok(())
 }
 
 fn found_service(ops: &Ops, principal: &Principal, hit: SearchHit) -> FoundService {
-    let not_checked_count = count_not_checked(ops, principal, &hit).unwrap_or(0);
+    let (not_checked_count, availability) = match view_of(ops, principal, &hit) {
+        // The view may be newer than the index.
+        Some(view) => (
+            ops.not_checked(&view).len().min(hit.healthy),
+            availability_of(&hit, &view),
+        ),
+        None => Default::default(),
+    };
     let unhealthy = hit
         .unhealthy
         .into_iter()
@@ -171,6 +228,8 @@ fn found_service(ops: &Ops, principal: &Principal, hit: SearchHit) -> FoundServi
         healthy_count: hit.healthy,
         not_checked_count,
         callable_count: hit.callable,
+        availability,
+        subscriber_count: None,
         failing: hit.is_failing,
         lost_count: hit.lost,
         vanished: !hit.is_listed,

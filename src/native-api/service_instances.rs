@@ -16,7 +16,7 @@ use roster_engine::{
 use roster_model::{
     Address, ClientId, Incarnation, Instance, PublicationId, ServiceKey, numeric_order,
 };
-use roster_ops::losses::Departure;
+use roster_ops::{disabled::availability, losses::Departure};
 use roster_schema::{
     ErrorCode, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals, LostInstance,
     ServiceInstance, SortOrder,
@@ -252,6 +252,7 @@ pub(crate) async fn list(context: &Context, params: InstancePageParams) -> ApiRe
         totals: InstanceTotals {
             lost_count: lost.len(),
             not_checked_count: not_checked.len(),
+            availability: availability(&view),
             ..selected.totals
         },
         count: selected.matching,

@@ -249,10 +249,10 @@ impl Ops {
     pub async fn dependencies(
         self: &Arc<Self>,
         principal: &Principal,
-        service: Authorized<ServiceKey>,
+        service: &Authorized<ServiceKey>,
     ) -> Result<(Dependencies, MissingNodes), OpsError> {
         let (mut dependencies, missing) = self
-            .gather_dependencies(principal, vec![service.into_inner()], true)
+            .gather_dependencies(principal, vec![ServiceKey::clone(service)], true)
             .await?;
         Ok((dependencies.pop().unwrap_or_default(), missing))
     }

@@ -1,12 +1,13 @@
 //! Lists all that callers do not get: hosts in maintenance, and disabled or drained instances.
+//! Also counts what callers do get.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use compact_str::CompactString;
 use roster_auth::Principal;
 use roster_engine::registry::{ServiceView, Views, address};
 use roster_model::{Address, ResourceKind, ServiceKey};
-use roster_schema::{DisabledInstance, DisabledList};
+use roster_schema::{DisabledInstance, DisabledList, InstanceAvailability};
 
 use crate::{Ops, OpsError, blocking::run_blocking};
 
@@ -96,6 +97,39 @@ impl DisabledQuery {
     fn includes_service(&self, service: &ServiceKey) -> bool {
         self.includes_namespace(&service.namespace) && self.principal.may_read(service)
     }
+}
+
+/// Counts the instances of a service that receive traffic, and the others by reason.
+pub fn availability(view: &ServiceView) -> InstanceAvailability {
+    let mut available = BTreeSet::new();
+    for instance in view.callable() {
+        // The protection threshold does not bring an ejected instance back for Nacos clients.
+        if !view.is_ejected(&instance) {
+            available.insert(address(&instance));
+        }
+    }
+
+    let mut counts = InstanceAvailability::default();
+    for (_, instance) in view.visible() {
+        let address = address(&instance);
+        if available.contains(&address) {
+            counts.available_count += 1;
+            counts.protected_count += usize::from(!instance.healthy);
+        } else if view.maintenance_at(&address).is_some() {
+            counts.maintenance_count += 1;
+        } else if !instance.enabled && view.is_drained(&address) {
+            counts.drained_count += 1;
+        } else if !instance.enabled {
+            counts.disabled_count += 1;
+        } else if instance.weight <= 0.0 {
+            counts.zero_weight_count += 1;
+        } else if !instance.healthy {
+            counts.unhealthy_count += 1;
+        } else {
+            counts.failed_over_count += 1;
+        }
+    }
+    counts
 }
 
 /// Adds the instance at an address to the list, if it exists and callers do not get it.

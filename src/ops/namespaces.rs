@@ -10,8 +10,8 @@ use crate::{Ops, OpsError};
 
 impl Ops {
     /// The namespaces in which the principal may read services or configs, by id. Besides created
-    /// namespaces these are the default one, those in use, and those that the user's permissions
-    /// name. Only a created one has details.
+    /// namespaces these are the default one, those in use, those open to anonymous access, and
+    /// those that the user's permissions name. Only a created one has details.
     pub fn visible_namespaces(
         &self,
         principal: &Principal,
@@ -21,6 +21,7 @@ impl Ops {
         let mut ids = self.unfiltered_views()?.first_namespaces();
         ids.extend(self.all_configs()?.namespaces().cloned());
         ids.push(DEFAULT_NAMESPACE.into());
+        ids.extend_from_slice(self.authorizer.anonymous_namespaces());
         if let Some(session) = principal.session() {
             for permission in self.authorizer.rules().permissions_of(&session.user) {
                 ids.extend(permission.resource.namespace().map(CompactString::from));

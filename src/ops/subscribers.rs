@@ -198,10 +198,35 @@ impl Ops {
         self: &Arc<Self>,
         services: &Authorized<AllServices>,
     ) -> Result<(BTreeMap<ServiceKey, usize>, MissingNodes), OpsError> {
-        let namespace = services.0.clone().unwrap_or_default();
         let request = proto::SubscriberCountsRequest {
-            namespace: namespace.to_string(),
+            namespace: services.0.clone().unwrap_or_default().into(),
+            services: Vec::new(),
         };
+        self.gather_subscriber_counts(request).await
+    }
+
+    /// Like [`Ops::subscriber_counts`], but only for these services, so that the cost does not
+    /// depend on the size of their namespaces.
+    pub async fn subscriber_counts_of(
+        self: &Arc<Self>,
+        services: &[Authorized<ServiceKey>],
+    ) -> Result<(BTreeMap<ServiceKey, usize>, MissingNodes), OpsError> {
+        if services.is_empty() {
+            return Ok(Default::default());
+        }
+
+        let request = proto::SubscriberCountsRequest {
+            namespace: String::new(),
+            services: services.iter().map(|key| encode_service(key)).collect(),
+        };
+        self.gather_subscriber_counts(request).await
+    }
+
+    /// Sends the request to all nodes, and sums up their counts.
+    async fn gather_subscriber_counts(
+        self: &Arc<Self>,
+        request: proto::SubscriberCountsRequest,
+    ) -> Result<(BTreeMap<ServiceKey, usize>, MissingNodes), OpsError> {
         let others = self.other_nodes();
         let remote = others.gather_with(request.clone(), |answer| Some(answer.services));
         let (own, responses) = tokio::join!(self.local_subscriber_counts(request), remote);
@@ -210,7 +235,7 @@ impl Ops {
         let mut counts = BTreeMap::new();
         for entry in entries {
             let service = ServiceKey {
-                namespace: namespace.clone(),
+                namespace: entry.namespace.into(),
                 group: entry.group.into(),
                 name: entry.name.into(),
             };
@@ -219,18 +244,29 @@ impl Ops {
         Ok((counts, missing))
     }
 
-    /// Counts this node's subscribers of each service of a namespace, on a blocking thread.
+    /// Counts this node's subscribers of each requested service, on a blocking thread.
     pub(super) async fn local_subscriber_counts(
         self: &Arc<Self>,
         request: proto::SubscriberCountsRequest,
     ) -> Result<proto::SubscriberCountsAnswer, OpsError> {
         let ops = self.clone();
         let scan = run_blocking(move || {
+            let views = ops.unfiltered_views()?;
+            let requested: Vec<_> = if request.services.is_empty() {
+                views.services(Some(&request.namespace)).collect()
+            } else {
+                let named = request.services.iter();
+                named
+                    .filter_map(|service| views.find(&decode_service(Some(service)).ok()?))
+                    .collect()
+            };
+
             let mut services = Vec::new();
-            for service in ops.unfiltered_views()?.services(Some(&request.namespace)) {
+            for service in requested {
                 let count = service.view().subscribers.len() as u64;
                 if count > 0 {
                     services.push(proto::SubscriberCount {
+                        namespace: service.key.namespace.to_string(),
                         group: service.key.group.to_string(),
                         name: service.key.name.to_string(),
                         count,

@@ -210,6 +210,10 @@ pub struct ConfigDocument {
 pub struct ConfigVersionList {
     /// The versions, the newest first.
     pub versions: Vec<HistoricalVersion>,
+    /// The MD5 of the content that `roster config apply` last wrote. Missing if it does not manage
+    /// the config.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub applied_md5: Option<CompactString>,
 }
 
 /// A version in the history of a config.

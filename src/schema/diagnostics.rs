@@ -462,6 +462,13 @@ pub struct DependencyList {
     pub callers: Vec<DependencyEntry>,
     /// The callees with the most connections.
     pub callees: Vec<DependencyEntry>,
+    /// The configs that clients at the IP addresses of its instances listen to, as far as the user
+    /// may read them. Those that exist come first.
+    #[serde(default)]
+    pub configs: Vec<ListenedConfig>,
+    /// Whether the service has too many hosts or configs, so that `configs` covers only some.
+    #[serde(default)]
+    pub configs_truncated: bool,
     /// Whether there are callers or callees whose services the user may not read.
     #[serde(default)]
     pub filtered_by_permissions: bool,
@@ -473,6 +480,23 @@ pub struct DependencyList {
     /// Whether there are more callers or callees.
     #[serde(default)]
     pub truncated: bool,
+}
+
+/// A config that clients on the hosts of a service listen to.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ListenedConfig {
+    /// The names of the config.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// Whether the listeners get any content. Frameworks also listen to configs that do not exist.
+    pub exists: bool,
+    /// The number of listeners on these hosts.
+    pub listener_count: usize,
+    /// How many of them do not have their current content.
+    pub outdated_count: usize,
+    /// The names of the gray releases that some of them get.
+    pub gray_releases: Vec<CompactString>,
 }
 
 /// A caller or a callee.

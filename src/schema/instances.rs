@@ -141,6 +141,33 @@ pub struct InstanceTotals {
     pub callable_count: usize,
     /// The instances that the service has lost.
     pub lost_count: usize,
+    /// How many instances receive traffic, and why the others do not.
+    #[serde(default)]
+    pub availability: InstanceAvailability,
+}
+
+/// How many instances of a service receive traffic, and why the others do not. An unavailable
+/// instance counts only for the first reason that applies.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct InstanceAvailability {
+    /// The instances that receive traffic, including those of a linked site that is in use.
+    pub available_count: usize,
+    /// How many of the available instances are unhealthy, and receive traffic only because the
+    /// protection threshold is reached.
+    pub protected_count: usize,
+    /// The instances whose host is in maintenance.
+    pub maintenance_count: usize,
+    /// The drained instances.
+    pub drained_count: usize,
+    /// The instances that an operator or their own client has disabled.
+    pub disabled_count: usize,
+    /// The instances with the weight 0.
+    pub zero_weight_count: usize,
+    /// The unhealthy instances.
+    pub unhealthy_count: usize,
+    /// The instances that are unused because callers have failed over to a linked site.
+    pub failed_over_count: usize,
 }
 
 /// An instance, and where it comes from.

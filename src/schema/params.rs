@@ -45,12 +45,15 @@ queries! {
         failing: QueryFlag = param("failing", "false", "Only services that lack usable instances.");
         unhealthy: QueryFlag =
             param("unhealthy", "false", "Only services with unhealthy instances, which are named.");
+        subscribers: QueryFlag =
+            param("subscribers", "false", "Also count the subscribers, which asks all nodes.");
         limit: QueryNumber<usize> = PAGE_LIMIT;
         after: QueryText = AFTER;
         sort: QueryText = param(
             "sort",
             "name",
-            "Sort all pages by `name`, `state`, `healthy` or `instances`. A leading `-` reverses.",
+            "Sort all pages by `name`, `group`, `state`, `available`, `healthy` or `instances`. \
+             A leading `-` reverses.",
         );
     }
 

@@ -7,6 +7,8 @@ use roster_model::{Millis, ServiceKey};
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::{Deserialize, Serialize};
 
+use crate::InstanceAvailability;
+
 /// Names a service in a request.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
@@ -88,6 +90,9 @@ pub struct ServiceListEntry {
     pub service: ServiceName,
     /// The number of its instances, without those of linked sites.
     pub instance_count: usize,
+    /// How many instances receive traffic, and why the others do not.
+    #[serde(default)]
+    pub availability: InstanceAvailability,
     /// The number of its subscribers on all nodes.
     pub subscriber_count: usize,
 }
@@ -105,6 +110,12 @@ pub struct ServiceSearchResult {
     /// Whether the user may not read all services in the searched namespaces.
     #[serde(default)]
     pub filtered_by_permissions: bool,
+    /// The nodes that are not down but did not answer, so that their subscribers are not counted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unresponsive_nodes: Vec<CompactString>,
+    /// The nodes that are down, if the search asked for subscribers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub down_nodes: Vec<CompactString>,
 }
 
 /// A service that a search has found.
@@ -123,6 +134,12 @@ pub struct FoundService {
     pub not_checked_count: usize,
     /// The number of instances that are healthy and enabled, and have a weight.
     pub callable_count: usize,
+    /// How many instances receive traffic, and why the others do not.
+    #[serde(default)]
+    pub availability: InstanceAvailability,
+    /// The number of its subscribers on all nodes, if the search asked for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub subscriber_count: Option<usize>,
     /// Whether it has lost all instances, or none of them is callable.
     pub failing: bool,
     /// The number of instances that it has lost.
@@ -331,6 +348,9 @@ pub struct NamespaceEntry {
     pub description: Option<CompactString>,
     /// Whether somebody created it. Clients may also use namespaces that nobody created.
     pub created: bool,
+    /// Whether applications can use at least a part of it without credentials.
+    #[serde(default)]
+    pub anonymous_access: bool,
 }
 
 /// Creates a namespace.

@@ -174,7 +174,8 @@ async fn a_team_sees_only_the_losses_and_callers_of_its_namespace() {
 
     assert_eq!(
         parsed(&read(&node, "/roster/v1/namespaces", &bea).await),
-        json!({"namespaces": [{"id": "b", "name": "b", "description": null, "created": false}]})
+        json!({"namespaces": [{"id": "b", "name": "b", "description": null, "created": false,
+            "anonymousAccess": false}]})
     );
     node.stop().await;
 }

@@ -51,6 +51,7 @@ mod sessions;
 mod single_sign_on;
 mod status;
 mod support;
+mod temporary_state;
 mod tls;
 mod udp;
 mod unserved;

@@ -31,6 +31,8 @@ async fn services_are_found_by_name_address_and_metadata() {
     }
     let expected = json!({"namespace": "public", "group": "DEFAULT_GROUP", "service": "orders", "instanceCount": 1, "healthyCount": 1, "callableCount": 1,
         "notCheckedCount": 0,
+        "availability": {"availableCount": 1, "protectedCount": 0, "maintenanceCount": 0, "drainedCount": 0,
+            "disabledCount": 0, "zeroWeightCount": 0, "unhealthyCount": 0, "failedOverCount": 0},
         "failing": false, "lostCount": 0, "vanished": false, "matching": "zone=b"});
     assert_eq!(
         search(&node, "query=zone%3Db+ord").await["services"],

@@ -54,7 +54,7 @@ async fn caller_of_orders(node: &Node, namespace: &str, service: &str, token: &s
 }
 
 /// All that a command prints for the user `name`.
-async fn run_as(node: &Node, name: &str, words: &str) -> String {
+pub async fn run_as(node: &Node, name: &str, words: &str) -> String {
     let output = tokio::process::Command::from(roster())
         .args(words.split(' '))
         .args(["--server", &format!("127.0.0.1:{}", node.http_port())])

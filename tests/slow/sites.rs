@@ -449,6 +449,9 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     let story = run(&east, "explain orders", &[]).await.expect("explains");
     assert!(story.contains("Its origin is west"), "{story}");
     assert!(story.contains("the site west instead"), "{story}");
+    let found = run(&east, "service search", &[]).await.expect("a list");
+    let availability = "2 of 3, 1 unused after a site failover";
+    assert!(found.contains(availability), "{found}");
 
     link(&east, &west.address, "--failback-delay 1s").await;
     assert_eq!(callers.get(&[2]).await, json!({"zone": "a"}));

@@ -32,10 +32,13 @@ pub struct Subscriber {
     #[prost(string, tag = "6")]
     pub clusters: ::prost::alloc::string::String,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscriberCountsRequest {
     #[prost(string, tag = "1")]
     pub namespace: ::prost::alloc::string::String,
+    /// Instead of a namespace: only these services.
+    #[prost(message, repeated, tag = "2")]
+    pub services: ::prost::alloc::vec::Vec<super::super::peer::v1::Service>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SubscriberCountsAnswer {
@@ -51,6 +54,8 @@ pub struct SubscriberCount {
     pub name: ::prost::alloc::string::String,
     #[prost(uint64, tag = "3")]
     pub count: u64,
+    #[prost(string, tag = "4")]
+    pub namespace: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ConnectionsRequest {
@@ -431,9 +436,9 @@ pub struct ConfigListenersRequest {
     pub group: ::prost::alloc::string::String,
     #[prost(string, tag = "3")]
     pub data_id: ::prost::alloc::string::String,
-    /// Instead of one config: all that the clients at this address listen to.
-    #[prost(string, optional, tag = "4")]
-    pub address: ::core::option::Option<::prost::alloc::string::String>,
+    /// Instead of one config: all that the clients at these addresses listen to.
+    #[prost(string, repeated, tag = "4")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigListenersAnswer {

@@ -120,6 +120,11 @@ impl ServiceView {
         };
         instance.enabled && self.sites.replacement().is_none_or(has_it)
     }
+
+    /// Whether callers get the instances of a linked site instead of the local ones.
+    pub fn is_failed_over(&self) -> bool {
+        self.sites.replacement().is_some()
+    }
 }
 
 impl Views {

@@ -1,15 +1,97 @@
 //! Asks all nodes which clients listen to configs, and which content they have.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
-use roster_engine::{acl::OperationId, node::NodeError, registry::HeldContent};
-use roster_model::{ConfigKey, Recipient};
-use roster_schema::{ConfigListenerEntry, ConfigListenerList};
+use roster_engine::{acl::OperationId, configs::Configs, node::NodeError, registry::HeldContent};
+use roster_model::{Config, ConfigKey, Recipient, ServiceKey};
+use roster_schema::{ConfigListenerEntry, ConfigListenerList, ListenedConfig};
 use roster_wire::proto::operator::{ConfigListener, ConfigListenersRequest};
 
-use crate::{Gathered, configs::ConfigOps};
+use crate::{Gathered, OpsError, configs::ConfigOps};
+
+/// The most hosts of a service whose listeners are looked up. Its instances usually run the same
+/// application, so further hosts rarely add a config.
+const MAX_HOSTS: usize = 100;
+/// The most configs that are listed for a service.
+const MAX_CONFIGS: usize = 100;
+
+/// The configs that clients on the hosts of a service listen to.
+#[derive(Debug, Default)]
+pub struct ServiceConfigs {
+    /// Those that exist come first.
+    pub configs: Vec<ListenedConfig>,
+    /// Whether some hosts or configs are left out because of their number.
+    pub is_truncated: bool,
+    /// The nodes that are not down, and whose listeners are missing.
+    pub unresponsive_nodes: Vec<CompactString>,
+}
+
+/// The release of a config that a listener should get, which may be a gray one.
+fn served_to<'a>(
+    configs: &'a Configs,
+    key: &ConfigKey,
+    listener: &ConfigListener,
+) -> Option<&'a Config> {
+    let recipient = Recipient {
+        address: (&listener.address).into(),
+        tag: (&listener.tag).into(),
+    };
+    configs.served(key, &recipient)
+}
+
+/// Whether a listener has the `served` content, or no content if none is served.
+fn has_content(listener: &ConfigListener, served: Option<&Config>) -> bool {
+    match served {
+        Some(config) => listener.md5 == config.md5,
+        None => listener.md5.is_empty(),
+    }
+}
+
+/// Groups listeners by config, without the configs that the principal may not read.
+fn group_by_config(
+    configs: &Configs,
+    principal: &Principal,
+    listeners: Vec<(CompactString, ConfigListener)>,
+) -> Vec<ListenedConfig> {
+    let mut by_config = BTreeMap::<_, Vec<_>>::new();
+    for listener in listeners {
+        let key = key_of(&listener.1);
+        by_config.entry(key).or_default().push(listener);
+    }
+
+    let mut entries = Vec::new();
+    for (key, listeners) in by_config {
+        let permission = principal.filter(OperationId::ListConfigListeners, &key);
+        if permission.is_none() {
+            continue;
+        }
+
+        let mut entry = ListenedConfig {
+            config: (&key).into(),
+            ..ListenedConfig::default()
+        };
+        let mut gray_releases = BTreeSet::new();
+        for (_, listener) in without_superseded_polls(listeners) {
+            let served = served_to(configs, &key, &listener);
+            entry.exists |= served.is_some();
+            entry.listener_count += 1;
+            entry.outdated_count += usize::from(!has_content(&listener, served));
+            gray_releases.extend(served.map(|config| config.audience.gray_name()));
+        }
+        // The config itself has no name as a gray release.
+        gray_releases.remove("");
+        entry.gray_releases = gray_releases.into_iter().collect();
+        entries.push(entry);
+    }
+
+    entries.sort_by_key(|entry| !entry.exists);
+    entries
+}
 
 /// The name of the config that a listener listens to. It is not validated.
 fn key_of(listener: &ConfigListener) -> ConfigKey {
@@ -104,25 +186,16 @@ impl ConfigOps<'_> {
             namespace: key.namespace.to_string(),
             group: key.group.to_string(),
             data_id: key.id.to_string(),
-            address: None,
+            addresses: Vec::new(),
         };
         let gathered = self.gather_listeners(request).await;
 
         let configs = self.ops.all_configs()?;
         let mut listeners = Vec::new();
         for (node, listener) in without_superseded_polls(gathered.entries) {
-            // Each listener is compared with the release that it should get, which may be gray.
-            let recipient = Recipient {
-                address: (&listener.address).into(),
-                tag: (&listener.tag).into(),
-            };
-            let served = configs.served(key, &recipient);
+            let served = served_to(&configs, key, &listener);
             let gray = served.map(|config| config.audience.gray_name());
-            let current = match served {
-                Some(config) => listener.md5 == config.md5,
-                // The config does not exist, so a listener is up to date if it has no content.
-                None => listener.md5.is_empty(),
-            };
+            let current = has_content(&listener, served);
 
             listeners.push(ConfigListenerEntry {
                 address: listener.address,
@@ -154,7 +227,7 @@ impl ConfigOps<'_> {
         address: String,
     ) -> Vec<ConfigListener> {
         let request = ConfigListenersRequest {
-            address: Some(address),
+            addresses: vec![address],
             ..Default::default()
         };
 
@@ -166,6 +239,54 @@ impl ConfigOps<'_> {
             }
         }
         readable
+    }
+
+    /// Finds the configs that the instances of a service listen to. The IP address must connect the
+    /// two, because SDKs use separate connections for configs and for services.
+    pub async fn of_service(
+        self,
+        principal: &Principal,
+        service: &Authorized<ServiceKey>,
+    ) -> Result<ServiceConfigs, OpsError> {
+        let mut hosts = BTreeSet::new();
+        let mut has_more_hosts = false;
+        if let Some((_, view)) = self.ops.service(service)? {
+            for (_, instance) in view.visible() {
+                if hosts.len() == MAX_HOSTS && !hosts.contains(instance.ip.as_str()) {
+                    has_more_hosts = true;
+                    break;
+                }
+                hosts.insert(instance.ip.to_string());
+            }
+        }
+        if hosts.is_empty() {
+            return Ok(ServiceConfigs::default());
+        }
+
+        let request = ConfigListenersRequest {
+            addresses: hosts.into_iter().collect(),
+            ..Default::default()
+        };
+        let Gathered {
+            entries, silent, ..
+        } = self.gather_listeners(request).await;
+
+        let stored = self.ops.all_configs()?;
+        let reader = principal.clone();
+        let mut configs = self
+            .ops
+            .work_on_configs(principal, move || {
+                group_by_config(&stored, &reader, entries)
+            })
+            .await?;
+
+        let is_truncated = has_more_hosts || configs.len() > MAX_CONFIGS;
+        configs.truncate(MAX_CONFIGS);
+        Ok(ServiceConfigs {
+            configs,
+            is_truncated,
+            unresponsive_nodes: silent,
+        })
     }
 
     /// Collects the matching config listeners from all nodes. A node whose answer was truncated
@@ -184,21 +305,24 @@ impl ConfigOps<'_> {
         others.merge(self.local_listeners(request), responses)
     }
 
-    /// This node's config listeners: those at the request's client address if it has one, otherwise
-    /// those of its config.
+    /// This node's config listeners: those at the request's client addresses if it has any,
+    /// otherwise those of its config.
     pub(crate) fn local_listeners(self, request: ConfigListenersRequest) -> Vec<ConfigListener> {
         let table = self.ops.connections.listeners();
         let now = self.ops.connections.runtime().clock().tick();
 
-        let listeners = if let Some(address) = request.address {
-            table.at_address(now, &address)
-        } else {
+        let listeners = if request.addresses.is_empty() {
             let key = ConfigKey {
                 namespace: request.namespace.into(),
                 group: request.group.into(),
                 id: request.data_id.into(),
             };
             table.of_config(now, &key)
+        } else {
+            let addresses = request.addresses.iter();
+            addresses
+                .flat_map(|address| table.at_address(now, address))
+                .collect()
         };
         listeners.into_iter().map(encode_listener).collect()
     }

@@ -79,12 +79,15 @@ impl Shop {
             "services?namespace=prod",
             "access/accounts",
         ] {
-            state.push(
-                self.node
-                    .try_get(&format!("/roster/v1/{path}"))
-                    .await
-                    .expect(path),
-            );
+            let target = format!("/roster/v1/{path}");
+            let mut list = self.node.try_get(&target).await.expect(path);
+
+            // The health check of `cart` fails at some point, whatever the requests do.
+            if let Some(counts) = list.pointer_mut("/services/0/availability") {
+                counts["availableCount"].take();
+                counts["unhealthyCount"].take();
+            }
+            state.push(list);
         }
         state
     }

@@ -17,6 +17,7 @@ import { signOn, signOnThroughProxy } from "./sign-on.js";
 import { compareSpeed } from "./speed.js";
 import { checkStatus } from "./status.js";
 import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, scriptErrors, step, TABLET } from "./steps.js";
+import { seeTemporaryState } from "./temporary-state.js";
 import { typeWrongNames } from "./wrong-names.js";
 
 const [program, executablePath, pictures] = process.argv.slice(2);
@@ -201,6 +202,7 @@ const PARTS = {
   "wrong-names": () => withNode((node) => typeWrongNames(browser, node, pictures)),
   cluster: () => watchCluster(browser, program, pictures),
   status: () => checkStatus(browser, program, pictures),
+  "temporary-state": () => seeTemporaryState(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),
   rotation: () => rotatePassword(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),

@@ -22,7 +22,9 @@ export async function typeWrongNames(browser, node, pictures) {
   await node.fill(0);
   await node.ask("POST", "/roster/v1/namespaces", { id: UUID, name: "prod" });
   await node.ask("POST", "/roster/v1/configs/content", { namespace: UUID, dataId: "cart.yaml", content: "a: 1" });
-  const state = async () => JSON.stringify(await Promise.all(["/namespaces", "/services", "/access/accounts"].map((path) => node.get(path))));
+  // The health checks of `ledger` fail at some point, whatever the forms do.
+  const withoutHealth = (key, value) => (["availableCount", "unhealthyCount"].includes(key) ? undefined : value);
+  const state = async () => JSON.stringify(await Promise.all(["/namespaces", "/services", "/access/accounts"].map((path) => node.get(path))), withoutHealth);
   const before = await state();
 
   const page = await openPage(browser);
