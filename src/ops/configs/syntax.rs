@@ -1,5 +1,7 @@
 //! Checks the syntax of a config by its format, before a person saves it.
 
+mod spring_yaml;
+
 use std::ops::Range;
 
 use quick_xml::{
@@ -31,17 +33,18 @@ impl Mistake {
 }
 
 /// Checks the syntax of a config's content, and returns the first mistake that the usual parsers of
-/// its format would refuse. A leading byte order mark is ignored. Text and HTML are always valid.
+/// its format would refuse. A leading byte order mark is ignored. Text and HTML are valid unless they
+/// have an unresolved merge conflict.
 pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
     let text = text.trim_start_matches('\u{feff}');
-    let checked = match format {
+    let checked = check_conflict_markers(format, text).and_then(|()| match format {
         ConfigFormat::Text | ConfigFormat::Html => Ok(()),
         ConfigFormat::Yaml => check_yaml(text),
         ConfigFormat::Json => check_json(text),
         ConfigFormat::Properties => check_properties(text),
         ConfigFormat::Xml => check_xml(text),
         ConfigFormat::Toml => check_toml(text),
-    };
+    });
 
     checked.map_err(|mistake| SyntaxError {
         format: format.name().into(),
@@ -49,6 +52,40 @@ pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
         column: mistake.column,
         message: mistake.problem,
     })
+}
+
+/// The lines of a text, each with its byte offset. As in Java, a lone CR ends a line too.
+fn lines_with_offsets(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    text.split(['\n', '\r']).scan(0, |next, line| {
+        let offset = *next;
+        *next += line.len() + 1;
+        Some((offset, line))
+    })
+}
+
+/// Rejects the markers that Git leaves after a merge conflict.
+fn check_conflict_markers(format: ConfigFormat, text: &str) -> Result<(), Mistake> {
+    let find = |is_marker: fn(&str) -> bool| {
+        let (offset, _) = lines_with_offsets(text).find(|(_, line)| is_marker(line))?;
+        Some(offset)
+    };
+    let start = find(|line| line.starts_with("<<<<<<< "));
+    let end = find(|line| line.starts_with(">>>>>>> "));
+
+    // Any line is a valid property, so no parser would notice a single forgotten marker. In free
+    // text, a single marker may be decoration.
+    let marker = match format {
+        ConfigFormat::Properties => start.or_else(|| find(|line| line == "=======")).or(end),
+        _ => end.and(start),
+    };
+    match marker {
+        Some(offset) => Err(Mistake::at(
+            text,
+            offset,
+            "this is a Git conflict marker; resolve the conflict",
+        )),
+        None => Ok(()),
+    }
 }
 
 /// Checks TOML syntax.
@@ -80,7 +117,7 @@ fn check_yaml(text: &str) -> Result<(), Mistake> {
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
     };
     let Err(error) = serde_saphyr::from_multiple_with_options::<IgnoredAny>(text, options) else {
-        return Ok(());
+        return spring_yaml::check(text);
     };
 
     // Cut off the parser's advice about its options, which is useless to the author of a config.
@@ -119,30 +156,26 @@ fn check_json(text: &str) -> Result<(), Mistake> {
 /// Checks the syntax of Java properties. `java.util.Properties` refuses only `\u` without four
 /// hexadecimal digits.
 fn check_properties(text: &str) -> Result<(), Mistake> {
-    for (index, line) in text.lines().enumerate() {
+    for (offset, line) in lines_with_offsets(text) {
         let is_comment = line.trim_start().starts_with(['#', '!']);
         if is_comment {
             continue;
         }
 
-        if let Some(column) = find_bad_unicode_escape(line) {
-            return Err(Mistake {
-                line: index + 1,
-                column,
-                problem: r"\u needs four hexadecimal digits; write a backslash as \\".into(),
-            });
+        if let Some(backslash) = find_bad_unicode_escape(line) {
+            let problem = r"\u needs four hexadecimal digits; write a backslash as \\";
+            return Err(Mistake::at(text, offset + backslash, problem));
         }
     }
     Ok(())
 }
 
-/// The column, counted from 1, of the first `\u` that lacks its four digits, as in `C:\users`.
+/// The byte offset of the first `\u` that lacks its four digits, as in `C:\users`.
 fn find_bad_unicode_escape(line: &str) -> Option<usize> {
     let mut rest = line;
     while let Some((_, escape)) = rest.split_once('\\') {
         if escape.starts_with('u') && !escape.get(1..5).is_some_and(is_hex) {
-            let through_backslash = &line[..line.len() - escape.len()];
-            return Some(through_backslash.chars().count());
+            return Some(line.len() - escape.len() - 1);
         }
         // An escaped backslash begins no further escape.
         rest = escape.strip_prefix('\\').unwrap_or(escape);
@@ -291,6 +324,8 @@ mod tests {
             ),
             (Toml, "[a]\nb = 1\n"),
             (Text, "{"),
+            (Text, "Title\n=======\n>>>>>>> Welcome\n"),
+            (Properties, "# =======\na=<<<<<<< b\n"),
         ] {
             assert_eq!(check(format, text), Ok(()), "{text}");
         }
@@ -301,6 +336,18 @@ mod tests {
         for (format, text, at) in [
             (Yaml, "a: 1\nb: c: d\n", (2, 5)),
             (Yaml, "a: 1\nb: 2\na: 3\n", (3, 1)),
+            (Yaml, "名: 1\nb: \t2\n", (2, 4)),
+            (Yaml, "名: 1\npassword: !abc123\nuser: a\n", (2, 11)),
+            (Yaml, "passwords:\n- !abc123\n- b\n", (2, 3)),
+            (
+                Properties,
+                "a=1\r\n<<<<<<< HEAD\r\nb=1\r\n=======\r\nb=2\r\n>>>>>>> main\r\n",
+                (2, 1),
+            ),
+            (Properties, "b=1\n=======\nb=2\n", (2, 1)),
+            (Properties, "b=2\n>>>>>>> main\n", (2, 1)),
+            (Properties, "#\ra=c:\\users", (1, 7)),
+            (Text, "<<<<<<< HEAD\na\n=======\nb\n>>>>>>> main\n", (1, 1)),
             (Json, "{\n \"名\": x}", (2, 7)),
             (Properties, "a=1\n名=c:\\users", (2, 5)),
             (Xml, "<a>\n <b></c>\n</a>", (2, 5)),
