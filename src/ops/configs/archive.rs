@@ -173,7 +173,9 @@ impl ArchiveIndex {
         }
 
         let mut index = Self::default();
-        for line in lines.unwrap_or_default().lines() {
+        // As in Java, a lone CR ends a line. An editor may have added a byte order mark.
+        let lines = lines.unwrap_or_default();
+        for line in lines.trim_start_matches('\u{feff}').split(['\r', '\n']) {
             if let Some((key, app)) = line.split_once('=') {
                 index.apps.insert(key.to_owned(), app.to_owned());
             }

@@ -209,3 +209,22 @@ fn no_file_is_left_out_silently_and_macos_adds_no_config() {
         .for_each(|at| twice[at + 2] = b'a');
     assert!(matches!(parse(&twice), Err(ArchiveError::Directory)));
 }
+
+#[test]
+fn the_old_index_may_have_any_line_endings() {
+    let index = "\u{feff}g.a.app=one\rg.b.app=two\r\ng.c.app=three\n";
+    let zip = zipped(&[
+        ("g/a", b"1"),
+        ("g/b", b"2"),
+        ("g/c", b"3"),
+        (".meta.yml", index.as_bytes()),
+    ]);
+
+    let configs = parse(&zip).expect("readable").configs;
+    let apps = Vec::from_iter(
+        configs
+            .iter()
+            .map(|config| config.attributes.app.as_deref()),
+    );
+    assert_eq!(apps, [Some("one"), Some("two"), Some("three")]);
+}
