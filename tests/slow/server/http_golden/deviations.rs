@@ -2,6 +2,14 @@
 
 use super::lists::Deviation;
 
+/// Members that the v3 config lists have since Nacos 3.1. The recordings are of 3.0.3.
+pub const LATER_MEMBERS: [&str; 4] = [
+    "/data/pageItems/desc",
+    "/data/pageItems/configTags",
+    "/data/desc",
+    "/data/configTags",
+];
+
 const ID: &str = "The id is always shown";
 const GROUPED: &str = "`group@@name` means the same in all versions. In Nacos it may create a \
                        service that others do not find";

@@ -7,7 +7,7 @@ use std::{
 
 use super::{
     compare::Degree,
-    deviations::DEVIATIONS,
+    deviations::{DEVIATIONS, LATER_MEMBERS},
     lists::{Deviation, deviation},
     run::Ran,
 };
@@ -35,7 +35,10 @@ pub fn unknown_members(ran: &[Ran]) -> BTreeSet<String> {
             .map(move |member| (member, &it.case.id))
     });
     // Nacos omits the id of instances that were registered with a newer API version.
-    let unknown = added.filter(|(member, _)| !member.ends_with("/instanceId"));
+    let unknown = added.filter(|(member, id)| {
+        let is_later = id.starts_with("v3-") && LATER_MEMBERS.contains(&member.as_str());
+        !member.ends_with("/instanceId") && !is_later
+    });
     unknown
         .map(|(member, id)| format!("  {id}: no real server sends {member}"))
         .collect()

@@ -55,13 +55,20 @@ pub(super) fn data_key(config: &Config) -> &str {
     config.attributes.data_key.as_deref().unwrap_or_default()
 }
 
-/// The JSON form of a config in a list. In v3 it never has the content.
+/// The JSON form of a config in a list. In v3 it never has the content, and has the description
+/// and the tags, as since Nacos 3.1.
 pub(super) fn listed(config: &Config, version: ApiVersion, detail: Detail) -> Value {
     let has_content = detail == Detail::WithContent;
     let format = config.attributes.format.name();
     let at = config.changed.at;
     let more = match version {
-        V3 => json!({"type": format, "createTime": at, "modifyTime": at}),
+        V3 => json!({
+            "type": format,
+            "createTime": at,
+            "modifyTime": at,
+            "desc": config.attributes.description,
+            "configTags": config.attributes.tags,
+        }),
         _ => {
             json!({
                 "type": format,
