@@ -118,6 +118,11 @@ impl Writer {
         }))
     }
 
+    /// The id of the request.
+    pub fn request_id(&self) -> u64 {
+        self.0.id
+    }
+
     /// The sender of the request.
     pub fn principal(&self) -> &Principal {
         &self.0.principal

@@ -119,6 +119,7 @@ pub(super) fn is_not_found(reason: ErrorCode) -> bool {
             | ErrorCode::MemberNotFound
             | ErrorCode::NamespaceNotFound
             | ErrorCode::PermissionNotFound
+            | ErrorCode::RequestNotFound
             | ErrorCode::RevisionNotFound
             | ErrorCode::RoleNotAssigned
             | ErrorCode::RoleNotFound

@@ -317,6 +317,9 @@ fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<Stri
     }
 
     lines.push(format!("{:<8} {value}", variant_name(&change.action)));
+    if let Some(reason) = &change.skip_message {
+        lines.push(format!("  {}", printable(reason)));
+    }
     if change
         .affected_listeners
         .as_ref()

@@ -10,7 +10,7 @@ use std::{
 use anyhow::Context;
 use clap::Subcommand;
 use roster_auth::{Authorizer, check_new_password, request_admin_reset};
-use roster_model::{FIRST_ADMIN, limits};
+use roster_model::{ADMIN_ROLE, FIRST_ADMIN, limits};
 use roster_process::terminal::say;
 use roster_process::{login_of_commands, terminal::print};
 use roster_schema::{
@@ -193,7 +193,7 @@ pub(super) enum RoleCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Give a role to a user. Users with the role ROLE_ADMIN may do everything.
+    /// Give a role to a user. A new role has no permissions. Users with the role ROLE_ADMIN may do everything.
     Assign {
         /// Name of the role.
         role: String,
@@ -504,7 +504,7 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Gives a role to a user.
+/// Gives a role to a user, and says if that creates the role or grants nothing.
 async fn assign_role(
     role: &str,
     user: &str,
@@ -515,10 +515,23 @@ async fn assign_role(
         role: role.into(),
         user: user.into(),
     };
+    let accounts = target.call(endpoints::LIST_ACCOUNTS, &NoInput).await?;
     let call = plan.call(target, endpoints::ADD_ROLE, &request);
     let Some(answer) = call.await? else {
         return Ok(ExitCode::SUCCESS);
     };
+
+    if role != ADMIN_ROLE && accounts.permissions_of(role).next().is_none() {
+        let state = if accounts.role_names().contains(role) {
+            "has no permissions"
+        } else {
+            "is new, and has no permissions yet"
+        };
+        say(format_args!(
+            "The role {} {state}. Add them with `roster role grant`.",
+            printable(role)
+        ));
+    }
     target.report(&answer, &printable(&format!("{user} has the role {role}")))
 }
 

@@ -5,8 +5,9 @@ use compact_str::CompactString;
 use roster_engine::acl::OperationId;
 use roster_model::{ConfigFormat, ConfigKey, ResourceKind};
 use roster_schema::{
-    ConfigContentParams, ConfigDocument, ConfigListenerList, ConfigParams, ConfigReference,
-    ConfigVersion, ContentDiff, ErrorCode, HistoricalVersion, QueryNumber, endpoints,
+    ChangeAuthor, ConfigContentParams, ConfigDocument, ConfigListenerList, ConfigParams,
+    ConfigReference, ConfigVersion, ContentDiff, ErrorCode, HistoricalVersion, QueryNumber,
+    endpoints,
 };
 
 use crate::{
@@ -167,6 +168,13 @@ impl ConfigPage<'_> {
     /// The dialog that shows what it would change to make a version the current one.
     fn review_of(&self, version: &ConfigVersion) -> String {
         self.url_of("/console/config/review", &[version.revision])
+    }
+
+    /// The dialog that shows what it would change to revert the whole request of a change.
+    fn revert_of(&self, by: &ChangeAuthor) -> Option<String> {
+        let id = by.request_id?.to_string();
+        let query = [("namespace", &*self.config.namespace), ("requestId", &*id)];
+        Some(url("/console/configs/revert", query))
     }
 
     /// The page with the changes from `one` to the current version, or the reverse if `one` is a

@@ -1,9 +1,9 @@
 //! Changes of several configs: the confirmation page before they are cloned or removed, and the
-//! preview of an import.
+//! previews of an import and of a revert.
 
 use askama::Template;
 use roster_model::ResourceKind;
-use roster_schema::{ConfigVersion, NamespaceEntry, endpoints};
+use roster_schema::{ConfigVersion, NamespaceEntry, PlanRequest, RevertRequest, endpoints};
 
 use crate::{
     frame::{Frame, Section},
@@ -83,6 +83,38 @@ pub(super) async fn preview_import(context: &PageContext) -> PageResult {
     let plan = unless_refused(context.forward(endpoints::PLAN_CHANGES).await?)?;
     let dialog = ImportDialog {
         frame: context.frame(Section::Configs, context.t("import-preview")),
+        preview: PlanView::new(context, &plan),
+    };
+    Ok(dialog.render()?)
+}
+
+#[derive(Template)]
+#[template(path = "revert.html")]
+struct RevertDialog<'a> {
+    frame: Frame<'a>,
+    request: RevertRequest,
+    preview: PlanView<'a>,
+}
+
+/// `GET /console/configs/revert?namespace=&requestId=`: the dialog to confirm that the config
+/// changes of a request are reverted.
+pub(super) async fn preview_revert(context: &PageContext) -> PageResult {
+    let request = RevertRequest {
+        namespace: context.namespace().into(),
+        request_id: context.param("requestId").parse().unwrap_or_default(),
+        ..RevertRequest::default()
+    };
+    let steps = vec![endpoints::REVERT_CONFIGS.request(&request).into()];
+    let plan = unless_refused(
+        context
+            .ask(endpoints::PLAN_CHANGES, &PlanRequest { steps })
+            .await?,
+    )?;
+
+    let title = context.t_with("revert-title", "id", request.request_id);
+    let dialog = RevertDialog {
+        frame: context.frame(Section::Configs, title),
+        request,
         preview: PlanView::new(context, &plan),
     };
     Ok(dialog.render()?)

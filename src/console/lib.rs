@@ -94,7 +94,7 @@ type Renderer = for<'a> fn(&'a PageContext) -> BoxFuture<'a, PageResult>;
 
 const OVERVIEW: Renderer = |context| Box::pin(overview::show(context));
 
-const PAGES: [(&str, Renderer); 18] = [
+const PAGES: [(&str, Renderer); 19] = [
     (ROOT, OVERVIEW),
     ("/console/services", |context| {
         Box::pin(services::show(context))
@@ -119,6 +119,9 @@ const PAGES: [(&str, Renderer); 18] = [
     }),
     ("/console/configs/change", |context| {
         Box::pin(config_changes::show(context))
+    }),
+    ("/console/configs/revert", |context| {
+        Box::pin(config_changes::preview_revert(context))
     }),
     ("/console/config", |context| Box::pin(config::show(context))),
     ("/console/config/review", |context| {

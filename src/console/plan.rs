@@ -53,6 +53,7 @@ impl<'a> PlanView<'a> {
 
     fn is_open(&self, change: &PlannedChange) -> bool {
         change.refusal_message.is_some()
+            || change.skip_message.is_some()
             || change.action == PlanAction::Replace
             || (change.action == PlanAction::Create && !self.is_long)
     }
@@ -60,6 +61,7 @@ impl<'a> PlanView<'a> {
     fn badge(&self, change: &PlannedChange) -> Badge {
         match change.action {
             _ if change.refusal_message.is_some() => Badge::bad(self.frame.t("plan-refused")),
+            _ if change.skip_message.is_some() => Badge::weak(self.frame.t("plan-not-reverted")),
             PlanAction::Create => Badge::good(self.frame.t("plan-create")),
             PlanAction::Replace => Badge::weak(self.frame.t("plan-replace")),
             PlanAction::Remove => Badge::bad(self.frame.t("plan-remove")),

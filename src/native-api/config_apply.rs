@@ -1,12 +1,23 @@
-//! Declarative changes of many configs in one request, for `roster config apply`.
+//! Declarative changes of many configs in one request, for `roster config apply`, and their revert.
 
 use std::collections::BTreeSet;
 
 use compact_str::CompactString;
-use roster_api::http::{ApiResult, bad_request, context::Context};
-use roster_model::{ConfigKey, ConfigOperation, Proposal, RegistryError, WriteMode};
-use roster_ops::configs::batch::bytes_in_batch;
-use roster_schema::{ApplyRequest, CHANGED, ChangeResponse, ConfigReference, PublishRequest};
+use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
+use roster_model::{
+    ConfigKey, ConfigOperation, Precondition, Proposal, RegistryError, ResourceKind, WriteMode,
+};
+use roster_ops::{
+    configs::{
+        batch::{BatchSender, bytes_in_batch},
+        revert::{RevertAction, restored_version},
+    },
+    plan::Change,
+};
+use roster_schema::{
+    ApplyRequest, ApplyResponse, ConfigReference, ErrorCode, PlanAction, PlannedChange,
+    PublishRequest, RevertRequest, RevertResponse, UnrevertedConfig,
+};
 
 use crate::{
     config_copies::batch_sender,
@@ -21,7 +32,7 @@ use crate::{
 pub(crate) async fn apply(
     context: &Context,
     request: ApplyRequest,
-) -> ApiResult<Prepared<'_, ChangeResponse>> {
+) -> ApiResult<Prepared<'_, ApplyResponse>> {
     let sender = batch_sender(context, &request.message);
     let namespace = resolve::namespace(context, &request.namespace).await?;
     sender.require_write_access(&namespace)?;
@@ -80,13 +91,113 @@ pub(crate) async fn apply(
         .map(|operation| Proposal::Config(operation.with_mode(mode)))
         .collect();
 
-    Ok(Prepared::new(proposals, move |proposals| async move {
+    let change = Change {
+        is_namespace_confirmed: request.namespace_declared,
+        ..Change::from(proposals)
+    };
+    let response = ApplyResponse {
+        request_id: sender.writer.request_id(),
+    };
+    Ok(prepare_batch(context, sender, change, response))
+}
+
+/// `POST /roster/v1/configs/revert`: gives each config that a request has changed its previous
+/// version, and removes those that it has created. Configs that have changed since stay as they
+/// are. Like an apply it is not atomic, but it can be repeated.
+pub(crate) async fn revert(
+    context: &Context,
+    request: RevertRequest,
+) -> ApiResult<Prepared<'_, RevertResponse>> {
+    let Context { api, principal, .. } = context;
+    let id = request.request_id;
+    let message = match request.message.as_str() {
+        "" => format!("reverted request {id}"),
+        message => message.to_owned(),
+    };
+    let sender = batch_sender(context, &message);
+    let namespace = resolve::namespace(context, &request.namespace).await?;
+    sender.require_write_access(&namespace)?;
+    api.group.catch_up().await?;
+
+    let actions = api
+        .configs()
+        .revert_actions(principal, namespace.clone(), id)
+        .await?;
+    if actions.is_empty() {
+        return Err(ApiError::not_found(ErrorCode::RequestNotFound)
+            .with("request", id)
+            .with("namespace", &namespace));
+    }
+
+    let mut change = Change {
+        is_namespace_confirmed: true,
+        ..Change::default()
+    };
+    let mut response = RevertResponse {
+        filtered_by_permissions: principal
+            .has_filtered_view(ResourceKind::Configs, Some(&namespace)),
+        ..RevertResponse::default()
+    };
+    for (key, action) in actions {
+        let config = ConfigReference::from(&key);
+        let unreverted = |action, skip_message| PlannedChange {
+            name: key.to_string(),
+            action,
+            skip_message,
+            ..PlannedChange::default()
+        };
+
+        let (operation, current_md5) = match action {
+            RevertAction::Keep => {
+                change.unreverted.push(unreverted(PlanAction::Keep, None));
+                continue;
+            }
+            RevertAction::Skip(reason) => {
+                let message = reason.describe(context.language());
+                change
+                    .unreverted
+                    .push(unreverted(PlanAction::Skip, Some(message.clone())));
+                response
+                    .skipped_configs
+                    .push(UnrevertedConfig { config, message });
+                continue;
+            }
+            RevertAction::Restore {
+                former,
+                current_md5,
+            } => {
+                let restored = restored_version(*former, sender.by.clone());
+                context.memory.add(bytes_in_batch(&restored))?;
+                response.restored_configs.push(config);
+                (ConfigOperation::publish(restored), current_md5)
+            }
+            RevertAction::Remove { current_md5 } => {
+                response.removed_configs.push(config);
+                let removal = ConfigOperation::remove(key.clone(), "", sender.by.clone());
+                (removal, current_md5)
+            }
+        };
+        context.authorize(key)?;
+        let operation = operation.expecting(Precondition::Md5(current_md5));
+        change.proposals.push(Proposal::Config(operation));
+    }
+    Ok(prepare_batch(context, sender, change, response))
+}
+
+/// A change of many configs that begins only if the node would accept all of them.
+fn prepare_batch<'a, O: Send + 'a>(
+    context: &'a Context,
+    sender: BatchSender,
+    change: Change,
+    response: O,
+) -> Prepared<'a, O> {
+    Prepared::new(change, move |proposals| async move {
         let mut planner = context.api.planner(&context.principal)?;
         let checking = context.api.check_write(&context.principal, move || {
             planner.check(&proposals)?;
             Ok::<_, RegistryError>(proposals)
         });
         sender.apply_without_conflicts(checking.await??).await?;
-        Ok(CHANGED)
-    }))
+        Ok(response)
+    })
 }

@@ -157,6 +157,7 @@ pub(crate) async fn import(
         Ok(ImportResponse {
             imported: report.imported,
             skipped: skipped.collect(),
+            request_id: sender.writer.request_id(),
         })
     }))
 }

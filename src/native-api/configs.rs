@@ -11,7 +11,9 @@ use roster_model::{
     ConfigOperation, Precondition, Proposal, RegistryError, ResourceKind, limits,
 };
 use roster_ops::{
-    configs::{compare::compare, merge::merge, search::ConfigFilter, syntax},
+    configs::{
+        compare::compare, merge::merge, revert::restored_version, search::ConfigFilter, syntax,
+    },
     plan::Change,
 };
 use roster_schema::{
@@ -440,20 +442,16 @@ pub(crate) async fn restore(
 ) -> ApiResult<Prepared<'_, RestoreConfigResponse>> {
     let key = resolve::config(context, &request.config).await?;
     let revision = request.revision;
-    let mut former = find_revision(&context.api, &key, revision)?;
+    let former = find_revision(&context.api, &key, revision)?;
     if former.audience != Audience::All {
         return Err(bad_request(format!(
             "revision {revision} is of a gray release; start a new one with its content"
         )));
     }
 
-    // Publishing keeps the current application and tags where they are `None`. If the old revision
-    // had none, empty values are needed to clear them.
-    former.attributes.app.get_or_insert_default();
-    former.attributes.tags.get_or_insert_default();
-    former.changed = changed_by(context, request.message);
-
-    let operation = ConfigOperation::publish(former).expecting(precondition(request.expected_md5));
+    let restored = restored_version(former, changed_by(context, request.message));
+    let operation =
+        ConfigOperation::publish(restored).expecting(precondition(request.expected_md5));
     let response = RestoreConfigResponse {
         restored: key.to_string(),
         revision,

@@ -168,6 +168,7 @@ pub(crate) async fn plan(
         let step_values = change.proposals.len()
             + change.host_instances.len()
             + change.skipped.len()
+            + change.unreverted.len()
             + change.ignored.len();
         // A short step can have a long undo, with all metadata of its instance.
         let step_undo_bytes = EncodedJson::of(&change.undo).0.len();

@@ -926,7 +926,15 @@ pub(crate) async fn role(context: &Context, name: &str) -> ApiResult<()> {
 
 /// Checks a role that the request may create. Only for admins.
 pub(crate) async fn new_role(context: &Context, name: &str) -> ApiResult<()> {
-    check_new_among(context, name, &roles(context).await?)
+    let roles = roles(context).await?;
+
+    // Whoever types `admin` or `Administrators` expects the role that may do everything.
+    let lowercase = name.to_lowercase();
+    let word = lowercase.trim_start_matches("role_").trim_end_matches('s');
+    if is_strict(context) && !roles.contains(name) && matches!(word, "admin" | "administrator") {
+        return refuse_similar(name, Some(ADMIN_ROLE));
+    }
+    check_new_among(context, name, &roles)
 }
 
 /// Checks the resource of a new permission. Its namespace must exist. Its services and configs

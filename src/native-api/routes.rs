@@ -112,6 +112,7 @@ routes! {
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
     APPLY_CONFIGS => config_apply::apply as Prepared, ApplyConfigs,
         body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
+    REVERT_CONFIGS => config_apply::revert as Prepared, RevertConfigs, timeout: BATCH_TIMEOUT;
     PLAN_CHANGES => plans::plan, PlanChanges, body_bytes: CONFIG_BODY_BYTES, timeout: BATCH_TIMEOUT;
 
     GET_CLUSTER => cluster_status::show, GetCluster, while_loading: true;

@@ -156,8 +156,8 @@ pub struct ChangeAuthor {
     pub author: CompactString,
     /// The reason for the change.
     pub message: CompactString,
-    /// Identifies the request, also in the audit trail. All versions that one import or restore
-    /// has written have the same id.
+    /// Identifies the request, also in the audit trail. All versions that one apply, import or
+    /// restore has written have the same id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<u64>,
 }
@@ -378,10 +378,64 @@ pub struct ApplyRequest {
     /// Also replaces or removes the configs that were changed since the last apply.
     #[serde(default)]
     pub force_conflicts: bool,
+    /// States that the source of the configs declares this namespace. The plan then does not warn
+    /// about the number of changes.
+    #[serde(default)]
+    pub namespace_declared: bool,
     /// The reason for the change.
     #[serde(default)]
     #[schemars(example = &"Release 42")]
     pub message: CompactString,
+}
+
+/// Confirms an apply.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct ApplyResponse {
+    /// The id with which the apply can be reverted.
+    pub request_id: u64,
+}
+
+/// Reverts what one request, such as an apply or an import, did to the configs of a namespace.
+/// Configs that have changed since stay as they are.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RevertRequest {
+    /// The namespace. Default: `public`.
+    #[serde(default)]
+    #[schemars(example = &"public")]
+    pub namespace: CompactString,
+    /// The id of the request, from its response or from the history of a config.
+    #[schemars(example = 1)]
+    pub request_id: u64,
+    /// The reason for the change. Default: a text that names the request.
+    #[serde(default)]
+    pub message: CompactString,
+}
+
+/// What a revert has done. It leaves out the configs that were reverted already.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct RevertResponse {
+    /// The configs that have their previous version again.
+    pub restored_configs: Vec<ConfigReference>,
+    /// The configs that the request had created, and that are now removed.
+    pub removed_configs: Vec<ConfigReference>,
+    /// The configs that could not be reverted.
+    pub skipped_configs: Vec<UnrevertedConfig>,
+    /// Whether the user may not read all configs of the namespace. The others were not reverted.
+    pub filtered_by_permissions: bool,
+}
+
+/// A config that a revert has left as it was.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UnrevertedConfig {
+    /// The names of the config.
+    #[serde(flatten)]
+    pub config: ConfigReference,
+    /// The reason, in the language of `Accept-Language`.
+    pub message: String,
 }
 
 fn example_declarations() -> Value {
@@ -659,6 +713,8 @@ pub struct ImportResponse {
     pub imported: usize,
     /// The configs that existed, and stay as they were.
     pub skipped: Vec<SkippedConfig>,
+    /// The id with which the import can be reverted.
+    pub request_id: u64,
 }
 
 /// A config that an import has left as it was.

@@ -145,8 +145,12 @@ pub static CLONE_CONFIGS: Endpoint<CloneRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/configs/clone");
 
 /// Publishes and removes configs declaratively.
-pub static APPLY_CONFIGS: Endpoint<ApplyRequest, ChangeResponse> =
+pub static APPLY_CONFIGS: Endpoint<ApplyRequest, ApplyResponse> =
     Endpoint::post("/roster/v1/configs/apply");
+
+/// Reverts the config changes of one request.
+pub static REVERT_CONFIGS: Endpoint<RevertRequest, RevertResponse> =
+    Endpoint::post("/roster/v1/configs/revert");
 
 /// Publishes the configs in a zip file.
 pub static IMPORT_CONFIGS: Endpoint<ImportRequest, ImportResponse> =

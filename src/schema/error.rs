@@ -163,6 +163,8 @@ pub enum ErrorCode {
     ConfigNotFound,
     /// The `config` has no version with this `revision`.
     RevisionNotFound,
+    /// The history of the `namespace` has no config change by the `request`.
+    RequestNotFound,
     /// The `config` has no gray release with the name `gray`.
     GrayReleaseNotFound,
     /// The `config` exists already.

@@ -139,6 +139,9 @@ pub struct PlannedChange {
     pub action: PlanAction,
     /// Why the change would be refused, in English.
     pub refusal_message: Option<String>,
+    /// Why the config would be skipped, such as a change since the request that is reverted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip_message: Option<String>,
     /// The attributes that would change.
     pub fields: Vec<FieldChange>,
     /// How the content of a config would change.
@@ -200,7 +203,7 @@ pub enum PlanAction {
     /// The value stays as it is.
     #[default]
     Keep,
-    /// The value differs from an imported one, and stays.
+    /// The value stays, although an import or a revert has another one for it.
     Skip,
 }
 

@@ -266,6 +266,7 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     )
     .await;
     fs::remove_file(dir.join("repo/SHOP/a.txt")).expect("removed");
+    write("b.json", "4");
     run(
         "apply repo --prune",
         false,
@@ -277,7 +278,7 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
         false,
         &[
             "change SHOP/b.json\n  conflict",
-            "\n@@ -1,1 +1,1 @@\n1   - 2\n  1 + 1",
+            "\n@@ -1,1 +1,1 @@\n1   - 2\n  1 + 4",
         ],
     )
     .await;

@@ -75,6 +75,15 @@ impl Shop {
         self.node.try_get(&target).await.expect("it exists")
     }
 
+    /// Runs a command, and returns the one that it prints for reverting its changes.
+    async fn revert_command_of(&self, words: &str) -> String {
+        let printed = self.run(words, 0, &[]).await;
+        let mut hints = printed
+            .lines()
+            .filter_map(|line| line.strip_prefix("to revert: roster "));
+        hints.next().expect(&printed).to_owned()
+    }
+
     async fn listen(&self, name: &str) -> FakeSdk {
         let client = self.node.connect("Nacos-Java-Client:v2.5.1").await;
         let configs = json!({"configListenContexts": [{"group": "g", "dataId": name, "md5": ""}]});
@@ -151,7 +160,17 @@ async fn a_pipeline_does_not_undo_a_rollback() {
     let rollback = format!("config restore orders.yaml --group g --revision {good} -m outage");
     shop.run(&rollback, 0, &[]).await;
 
-    // An unrelated commit changes nothing, not even its own config.
+    // An unrelated commit is applied, and leaves the rollback alone.
+    let drift = "drift in g/orders.yaml, which is left alone: 127.0.0.1 changed it";
+    shop.run("config diff repo", 1, &[drift, "+ pool: 0"]).await;
+    shop.commit("billing.yaml", "currency: USD");
+    let applied = [drift, "outage", "changed g/billing.yaml"];
+    shop.run("config apply repo --fail-on-warnings", 0, &applied)
+        .await;
+    assert_eq!(shop.content("orders.yaml").await, "pool: 8");
+
+    // A commit that also changes that config changes nothing.
+    shop.commit("orders.yaml", "pool: 1");
     shop.commit("billing.yaml", "currency: CNY");
     let diff = ["change g/orders.yaml\n  conflict: 127.0.0.1 changed it"];
     shop.run("config diff repo --name-only", 1, &diff).await;
@@ -165,7 +184,7 @@ async fn a_pipeline_does_not_undo_a_rollback() {
     let printed = shop.run("config apply repo", 1, &conflict).await;
     assert!(!printed.contains("billing"), "{printed}");
     assert_eq!(shop.content("orders.yaml").await, "pool: 8");
-    assert_eq!(shop.content("billing.yaml").await, "currency: EUR");
+    assert_eq!(shop.content("billing.yaml").await, "currency: USD");
 
     // Once the rollback has been in the directory, later commits may change the config.
     shop.commit("orders.yaml", "pool: 8");
@@ -187,8 +206,13 @@ async fn a_config_that_was_created_or_removed_by_hand_is_a_conflict() {
     let shop = Shop::open().await;
     let never_applied = ["g/orders.yaml: 127.0.0.1 wrote it", "never applied"];
     publish_with_retries(&shop.node, "orders.yaml", "manual").await;
-    shop.run("config apply repo --prune", 1, &never_applied)
-        .await;
+    shop.run(
+        "config apply repo --prune",
+        0,
+        &["left alone", "never applied"],
+    )
+    .await;
+    assert_eq!(shop.content("orders.yaml").await, "manual");
     shop.commit("orders.yaml", "other");
     shop.run("config apply repo", 1, &never_applied).await;
 
@@ -200,6 +224,13 @@ async fn a_config_that_was_created_or_removed_by_hand_is_a_conflict() {
 
     shop.run("config remove orders.yaml --group g", 0, &[])
         .await;
+    shop.run(
+        "config apply repo",
+        0,
+        &["left alone: 127.0.0.1 removed it"],
+    )
+    .await;
+    shop.commit("orders.yaml", "edited");
     shop.run(
         "config apply repo",
         1,
@@ -416,6 +447,209 @@ async fn the_files_of_another_environment_get_a_warning() {
 
     shop.run("config apply repo", 0, &warning).await;
     assert_eq!(shop.content("service-0").await, "dev");
+}
+
+#[tokio::test]
+async fn a_directory_that_declares_its_namespace_fits_no_other_and_gets_no_warning() {
+    let shop = Shop::open().await;
+    let declaration = shop.dir.path().join("repo/.namespace");
+    fs::write(&declaration, "dev\r\n").expect("written");
+    shop.run("namespace add dev", 0, &[]).await;
+    shop.run("namespace add staging", 0, &[]).await;
+
+    for (content, flags) in [("one", ""), ("two", ""), ("three", " -n dev")] {
+        for number in 0..5 {
+            shop.commit(&format!("service-{number}"), content);
+        }
+        let strict = format!("config apply repo --fail-on-warnings{flags}");
+        shop.run(&strict, 0, &[]).await;
+        assert_eq!(
+            shop.version("service-4&namespace=dev").await["bytes"],
+            content.len()
+        );
+    }
+
+    for words in [
+        "config apply repo -n staging --force-conflicts",
+        "config apply repo -n public",
+        "config diff repo -n staging",
+    ] {
+        let code = if words.contains("diff") { 2 } else { 1 };
+        shop.run(words, code, &["declares the namespace dev"]).await;
+    }
+    for invalid in ["", "namespace: dev", "dev\nstaging"] {
+        fs::write(&declaration, invalid).expect("written");
+        shop.run("config apply repo", 1, &["only the id"]).await;
+    }
+
+    let all = shop.node.try_get("/roster/v1/configs?namespace=*").await;
+    assert_eq!(
+        all.expect("listed")["configs"].as_array().map(Vec::len),
+        Some(5)
+    );
+}
+
+#[tokio::test]
+async fn files_that_are_not_applied_are_reported() {
+    let shop = Shop::open().await;
+    for name in [
+        "orders.yaml",
+        ".env",
+        ".gitkeep",
+        "../stray.yaml",
+        "../.namespaces",
+    ] {
+        shop.commit(name, "pool: 8");
+    }
+
+    let printed = shop.run("config apply repo", 0, &[]).await;
+    let ignored = printed.lines().filter(|line| line.starts_with("ignored: "));
+    let names = ignored.filter_map(|line| line.rsplit(['/', '\\']).next());
+    assert_eq!(Vec::from_iter(names), [".namespaces", ".env", "stray.yaml"]);
+}
+
+#[tokio::test]
+async fn a_revert_undoes_a_whole_apply_except_for_later_changes() {
+    let shop = Shop::open().await;
+    for name in ["cart", "orders", "pruned", "stock"] {
+        shop.commit(name, "staging");
+    }
+    shop.run("config apply repo", 0, &[]).await;
+
+    fs::remove_file(shop.file("pruned")).expect("removed");
+    for name in ["cart", "orders", "stock", "created", "tried"] {
+        shop.commit(name, "dev");
+    }
+    let revert = shop.revert_command_of("config apply repo --prune").await;
+    let id = shop.version("cart").await["requestId"].to_string();
+    shop.run("config history cart --group g", 0, &[&id]).await;
+
+    shop.set("orders", "hotfix", "").await;
+    shop.set("tried", "gray", "--gray-tag blue").await;
+    shop.run("config remove stock --group g", 0, &[]).await;
+
+    let plan = [
+        "127.0.0.1 has changed it since",
+        "1 to create, 1 to replace, 1 to remove",
+    ];
+    shop.run(&format!("{revert} --dry-run"), 0, &plan).await;
+    assert_eq!(shop.content("cart").await, "dev");
+
+    let outcome = [
+        "restored g/cart",
+        "restored g/pruned",
+        "removed g/created",
+        "skipped g/orders: 127.0.0.1 has changed it since",
+        "skipped g/stock",
+        "skipped g/tried",
+    ];
+    shop.run(&revert, 1, &outcome).await;
+    for (name, content) in [
+        ("cart", "staging"),
+        ("pruned", "staging"),
+        ("orders", "hotfix"),
+        ("tried", "dev"),
+    ] {
+        assert_eq!(shop.content(name).await, content, "{name}");
+    }
+    for name in ["created", "stock"] {
+        assert_eq!(config(&shop.node, name).await.0, 404, "{name}");
+    }
+
+    // Neither a second revert nor the pipeline changes anything.
+    let printed = shop.run(&revert, 1, &["skipped g/orders"]).await;
+    assert!(
+        !printed.contains("cart") && !printed.contains("created"),
+        "{printed}"
+    );
+    shop.run(
+        "config apply repo --prune",
+        0,
+        &["nothing to do", "drift in g/cart"],
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn imports_and_several_requests_can_be_reverted() {
+    let shop = Shop::open().await;
+    let dump = "insert into config_info(data_id, group_id, content, app_name) values \
+                ('cart', 'g', 'imported', 'shop'), ('new', 'g', 'imported', 'shop');";
+    fs::write(shop.dir.path().join("dump.sql"), dump).expect("written");
+    shop.set("cart", "original", "").await;
+
+    let revert = shop
+        .revert_command_of("config import dump.sql --overwrite")
+        .await;
+    let import = shop.version("cart").await["requestId"].take();
+    shop.set("orders", "later", "").await;
+    let set = shop.version("orders").await["requestId"].take();
+
+    shop.run(&format!("config revert 7 {set}"), 4, &["request 7"])
+        .await;
+    assert_eq!(shop.content("orders").await, "later");
+
+    let outcome = ["restored g/cart", "removed g/new", "removed g/orders"];
+    shop.run(&format!("config revert {import} {set}"), 0, &outcome)
+        .await;
+    assert_eq!(shop.content("cart").await, "original");
+    assert_eq!(shop.version("cart").await["app"], "");
+    shop.run(&revert, 0, &["nothing to do"]).await;
+}
+
+#[tokio::test]
+async fn a_revert_does_not_take_a_trimmed_history_for_a_new_config() {
+    let shop = Shop::open().await;
+    for content in ["original", "release"] {
+        publish_with_retries(&shop.node, "cart", content).await;
+    }
+    let id = shop.version("cart").await["requestId"].take();
+
+    // These push the original out of the history, but not the release.
+    for number in 1..roster_model::limits::FORMER_CONFIGS {
+        publish_with_retries(&shop.node, "cart", &number.to_string()).await;
+    }
+    publish_with_retries(&shop.node, "cart", "release").await;
+
+    let outcome = ["skipped g/cart: the history no longer has its previous version"];
+    shop.run(&format!("config revert {id}"), 1, &outcome).await;
+    assert_eq!(shop.content("cart").await, "release");
+}
+
+#[tokio::test]
+async fn a_wait_fails_if_gray_releases_keep_the_change_from_all_listeners() {
+    let shop = Shop::open().await;
+    shop.commit("db", "one");
+    shop.run("config apply repo", 0, &[]).await;
+    let revision = shop.version("db").await["revision"].take();
+    let client = shop.listen("db").await;
+    let listeners = shop
+        .node
+        .try_get("/roster/v1/configs/listeners?group=g&dataId=db")
+        .await;
+    let address = listeners.expect("listed")["listeners"][0]["address"].take();
+    let address = address.as_str().expect("an address");
+    shop.set("db", "gray", &format!("--gray-ips {address}"))
+        .await;
+    receive(&client, "db", "gray").await;
+
+    shop.commit("db", "two");
+    let truth = [
+        "db: 0 of 1 listeners have the published content",
+        "override it: beta",
+    ];
+    for (words, code) in [
+        ("config apply repo".to_owned(), 1),
+        // This run publishes nothing, so the gray release of another team does not fail it.
+        ("config apply repo".to_owned(), 0),
+        (
+            format!("config restore db --group g --revision {revision}"),
+            1,
+        ),
+    ] {
+        let printed = shop.run(&format!("{words} --wait"), code, &truth).await;
+        assert!(!printed.contains("1 of 1"), "{printed}");
+    }
 }
 
 #[tokio::test]

@@ -183,6 +183,10 @@ fn the_namespace_variable_replaces_only_the_default_namespace() {
     assert_fails(with("prod", &import), "its own namespaces");
     assert_fails(with("", "config remove a"), "is empty");
     assert_fails(with("*", "config apply . --prune"), "one namespace");
+
+    std::fs::write(data.path().join(".namespace"), "dev").expect("is written");
+    let apply = format!("config apply {}", data.path().display());
+    assert_fails(with("prod", &apply), "declares the namespace dev");
     assert_fails(
         with("prod", "-n prod cluster compact"),
         "unexpected argument",

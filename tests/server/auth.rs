@@ -125,6 +125,7 @@ fn needs_of_example(operation: &Described) -> &str {
     if target.starts_with("/roster/v1/configs/clone")
         || target.starts_with("/roster/v1/configs/import")
         || target.starts_with("/roster/v1/configs/apply?")
+        || target.starts_with("/roster/v1/configs/revert")
     {
         return "write config";
     }

@@ -70,6 +70,11 @@ async fn a_publication_over_grpc_keeps_the_details_of_a_config() {
     assert_eq!(shown["configTags"], "red");
     assert_eq!(shown["createUser"], "ann");
     assert_eq!(query(&session, "").await["encryptedDataKey"], "a2V5");
+
+    let list = node.get(&format!("{ADMIN}/list?pageNo=1&pageSize=9")).await;
+    let listed = &list["data"]["pageItems"][0];
+    assert_eq!(listed["desc"], "d", "{list}");
+    assert_eq!(listed["configTags"], "red");
     node.stop().await;
 }
 
@@ -688,6 +693,46 @@ async fn a_zip_is_not_opened_for_a_user_who_may_not_write_in_its_namespace() {
             status
         );
     }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_revert_needs_all_write_permissions_and_hides_unreadable_configs() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let team = user(&node, &admin, "team", "public:*:config/cart", "rw").await;
+    let blind = user(&node, &admin, "blind", "public:*:*", "w").await;
+    let post = async |path: &str, token: &str, body: &serde_json::Value| {
+        let path = format!("/roster/v1/{path}");
+        let (status, text) = ask(&node, "POST", &path, token, Some(body)).await;
+        (
+            status,
+            serde_json::from_str::<serde_json::Value>(&text).expect("JSON"),
+        )
+    };
+
+    let declared = |name| json!({"dataId": name, "content": "1"});
+    let apply = json!({"publish": [declared("cart"), declared("orders"), declared("vault")]});
+    let (_, applied) = post("configs/apply", &admin, &apply).await;
+    let revert = json!({"requestId": applied["requestId"]});
+    assert_eq!(post("configs/revert", &blind, &revert).await.0, 404);
+
+    let mut grant = json!({"role": "of-team", "resource": "public:*:config/orders", "action": "r"});
+    assert_eq!(post("access/permissions", &admin, &grant).await.0, 200);
+    assert_eq!(post("configs/revert", &team, &revert).await.0, 403);
+
+    grant["action"] = "w".into();
+    assert_eq!(post("access/permissions", &admin, &grant).await.0, 200);
+    let (_, reverted) = post("configs/revert", &team, &revert).await;
+    assert_eq!(
+        reverted["removedConfigs"].as_array().map(Vec::len),
+        Some(2),
+        "{reverted}"
+    );
+    assert_eq!(reverted["filteredByPermissions"], true);
+    assert!(!reverted.to_string().contains("vault"), "{reverted}");
+
+    let (_, rest) = post("configs/revert", &admin, &revert).await;
+    assert_eq!(rest["removedConfigs"][0]["dataId"], "vault", "{rest}");
     node.stop().await;
 }
 

@@ -123,8 +123,8 @@ async fn rosters_own_api_accepts_its_examples_and_no_other_names() {
     node.stop().await;
 }
 
-/// The operations whose examples fail, because they need another node, a registry, a provider, or a
-/// login. Only their errors are checked here.
+/// The operations whose examples fail, because they need another node, a registry, a provider, a
+/// login, or the id of a request. Only their errors are checked here.
 const FAILING_EXAMPLES: &[&str] = &[
     "POST /roster/v1/access/login",
     "POST /roster/v1/access/login/device",
@@ -135,6 +135,7 @@ const FAILING_EXAMPLES: &[&str] = &[
     "POST /roster/v1/cluster/leader",
     "POST /roster/v1/cluster/members",
     "POST /roster/v1/cluster/promote",
+    "POST /roster/v1/configs/revert",
     "POST /roster/v1/migration/abort",
     "POST /roster/v1/migration/check",
     "POST /roster/v1/migration/finish",

@@ -1,6 +1,6 @@
 //! Exports and imports the zip files of Nacos, and imports dumps.
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -13,18 +13,19 @@ use roster_ops::configs::archive::{self, ArchiveError, ArchiveLimits, IndexForma
 use roster_process::terminal::{say, warn};
 use roster_runtime::connection::RequestMemory;
 use roster_schema::{
-    ConfigListParams, CreateNamespaceRequest, EndpointRequest, ImportRequest, ImportResponse,
-    NamespaceEntry, NoInput, SkippedConfig, endpoints,
+    ConfigListParams, CreateNamespaceRequest, EndpointRequest, ImportRequest, NamespaceEntry,
+    NoInput, SkippedConfig, endpoints,
 };
 use serde_json::json;
 
 use super::{
+    revert::revert_hint,
     sql_dump::{self, SqlDialect},
     warn_without_quorum,
 };
 use crate::{
     ApiArgs, client::download, failover::RequestEffect, grammar, plan::PlanArgs, printable,
-    wrong_names::AllowSimilar,
+    warn_if_filtered, wrong_names::AllowSimilar,
 };
 
 /// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
@@ -92,6 +93,7 @@ impl ExportArgs {
         ];
         let zip = download(&self.target.server, EXPORT_PATH, &query, &self.file).await?;
         warn_without_quorum(&self.target).await;
+        warn_if_filtered(list.filtered_by_permissions);
 
         self.target.report(
             &json!({"file": self.file, "bytes": zip.bytes}),
@@ -236,6 +238,10 @@ impl ImportArgs {
             );
             sql_dump::read(&bytes, &self.namespace, self.dialect)?
         } else {
+            ensure!(
+                self.dialect.is_none(),
+                "--dialect is only for a dump, whose name must end with .sql"
+            );
             read_zip(&bytes, &self.namespace)?
         };
 
@@ -292,26 +298,45 @@ impl ImportArgs {
         let total = content.configs.len();
         let mut imported = 0;
         let mut skipped = Vec::new();
-        for request in requests {
+        let mut request_ids = BTreeMap::<&str, Vec<u64>>::new();
+        for (part, request) in split_into_requests(&content.configs).zip(requests) {
             let endpoint = endpoints::IMPORT_CONFIGS;
             let response = self
                 .target
                 .call_encoded(RequestEffect::LongChange, BATCH_TIMEOUT, endpoint, request)
                 .await
                 .with_context(|| {
-                    format!("{imported} of {total} configs were imported, but the next part failed")
+                    let mut progress = format!("{imported} of {total} configs were imported");
+                    for hint in revert_hints(&request_ids) {
+                        progress += &format!(" ({hint})");
+                    }
+                    format!("{progress}, but the next part failed")
                 })?;
             imported += response.imported;
             skipped.extend(response.skipped);
+            if response.imported > 0 {
+                let ids = request_ids.entry(&part[0].key.namespace).or_default();
+                ids.push(response.request_id);
+            }
         }
 
         lines.push(format!("imported {imported} configs"));
         for SkippedConfig { group, data_id } in &skipped {
             lines.push(printable(&format!("skipped {group}/{data_id}: it exists")));
         }
-        self.target
-            .report(&ImportResponse { imported, skipped }, &lines.join("\n"))
+        lines.extend(revert_hints(&request_ids));
+
+        let ids: Vec<_> = request_ids.values().flatten().collect();
+        let json = json!({"imported": imported, "skipped": skipped, "requestIds": ids});
+        self.target.report(&json, &lines.join("\n"))
     }
+}
+
+/// Says for each namespace how to revert the requests that have changed it.
+fn revert_hints(request_ids: &BTreeMap<&str, Vec<u64>>) -> impl Iterator<Item = String> {
+    request_ids
+        .iter()
+        .map(|(namespace, ids)| revert_hint(namespace, ids))
 }
 
 /// Fails if a config is too large or otherwise invalid, so that an import can stop before it has

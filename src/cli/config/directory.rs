@@ -3,7 +3,8 @@
 //!
 //! The cluster remembers what `apply` last wrote to each config, and refuses an `apply` that would
 //! undo another kind of change. The commands find these conflicts too, to name all of them before
-//! the first write.
+//! the first write. If the file is still as it was applied, the change is only *drift*: `apply`
+//! reports it and leaves the config alone, so that one hotfix does not block everybody else.
 //!
 //! That does not cover an `apply` from another checkout. So both commands also note in `.roster/`
 //! which MD5 each config had, and `apply` replaces only that content.
@@ -19,7 +20,8 @@ use anyhow::{Context, anyhow, ensure};
 use clap::Args;
 use compact_str::CompactString;
 use roster_model::{
-    ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, is_apply_conflict,
+    ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, ParamName, check_param,
+    is_apply_conflict,
     limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES},
     md5_of,
 };
@@ -31,12 +33,14 @@ use roster_ops::configs::{
 use roster_process::terminal::{say, warn};
 use roster_schema::{
     AppliedConfigEntry, AppliedConfigParams, ApplyRequest, ConfigContentParams, ConfigListParams,
-    ConfigReference, ConfigVersion, DeclaredConfig, EndpointRequest, ErrorCode, NoInput,
-    PlanAction, PlannedChange, PrunedConfig, endpoints,
+    ConfigReference, ConfigVersion, ContentDiff, DeclaredConfig, EndpointRequest, ErrorCode,
+    NoInput, PlanAction, PlannedChange, PrunedConfig, endpoints,
 };
 use serde_json::json;
 
-use super::{ChangeOptions, NO_QUORUM, format_diff, listeners::AwaitedConfig, read};
+use super::{
+    ChangeOptions, NO_QUORUM, format_diff, listeners::AwaitedConfig, read, revert::revert_hint,
+};
 use crate::{
     ApiArgs, cluster_health::lacks_quorum, failover::RequestEffect, failure::CommandError, grammar,
     joined, moment, plan::describe_gray_releases, printable, success_if, wrong_names::AllowSimilar,
@@ -47,19 +51,34 @@ use crate::{
 const BATCH_CONFIGS: usize = 2_000;
 const BATCH_BYTES: usize = CONFIG_BODY_BYTES / 2;
 
+/// The file in which a directory declares its namespace.
+const NAMESPACE_FILE: &str = ".namespace";
+/// The subdirectory with the MD5s that this checkout last saw.
+const STATE_DIRECTORY: &str = ".roster";
+
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
     /// Directory with the files GROUP/dataId. The file .metadata.yml of an export has the types of
-    /// new configs. Other hidden files, and files outside of a group, are ignored.
+    /// new configs. Other hidden files, and files outside of a group, are reported and ignored.
     dir: PathBuf,
-    /// Namespace of the configs.
-    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    /// Namespace of the configs. It must match the file DIR/.namespace, if that exists [default:
+    /// as in that file, or public]
+    #[arg(long, short)]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
-    namespace: String,
+    namespace: Option<String>,
     /// Also remove the configs without a file, in the groups that have a directory.
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
+    target: ApiArgs,
+}
+
+/// A directory, and the namespace that it is compared with.
+pub(super) struct ConfigDirectory {
+    dir: PathBuf,
+    namespace: String,
+    is_namespace_declared: bool,
+    prune: bool,
     target: ApiArgs,
 }
 
@@ -102,6 +121,8 @@ impl DirectoryContents {
 #[derive(Default)]
 struct DirectoryPlan {
     changes: Vec<FileChange>,
+    /// The configs that somebody else has changed, while their files have not.
+    drifted: Vec<FileChange>,
     /// The configs that are as the directory asks for.
     unchanged: Vec<FileChange>,
     /// What the cluster has now, also for the configs that do not differ.
@@ -171,6 +192,21 @@ impl FileChange {
         // A content that `apply` cannot publish has come from elsewhere, and stays like that.
         let skip_syntax = true;
         self.applied_md5 != self.stored_md5 && self.check(skip_syntax).is_ok()
+    }
+
+    /// Says how the config has drifted, for one that is left alone.
+    fn describe_drift(&self) -> String {
+        let conflict = self.conflict.as_deref().unwrap_or_default();
+        format!("drift in {}, which is left alone: {conflict}", self.path())
+    }
+
+    /// The drift as the native API describes a skipped change.
+    fn drift_summary(&self) -> PlannedChange {
+        PlannedChange {
+            action: PlanAction::Skip,
+            skip_message: self.conflict.clone(),
+            ..self.summary()
+        }
     }
 
     /// The MD5 of the config after the change. Empty for a removal.
@@ -315,7 +351,7 @@ fn describe_conflict(
     text
 }
 
-/// The names and paths in a directory, without hidden ones.
+/// The names and paths in a directory, sorted.
 fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
     let all = fs::read_dir(dir).and_then(Iterator::collect::<Result<Vec<_>, _>>);
     let all = all.with_context(|| format!("cannot read {}", dir.display()))?;
@@ -325,16 +361,55 @@ fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
             entry.path(),
         )
     });
-    Ok(named.filter(|(name, _)| !name.starts_with('.')).collect())
+    let mut entries: Vec<_> = named.collect();
+    entries.sort();
+    Ok(entries)
+}
+
+/// Reports a file that is not read as a config, unless it belongs to Git or to these commands.
+fn report_ignored(name: &str, path: &Path) {
+    let own_files = [
+        NAMESPACE_FILE,
+        STATE_DIRECTORY,
+        IndexFormat::Yaml.file_name(),
+    ];
+    if !name.starts_with(".git") && !own_files.contains(&name) {
+        let path = path.display().to_string();
+        say(format_args!("ignored: {}", printable(&path)));
+    }
+}
+
+/// Reads a text file. `None` if it does not exist.
+fn read_optional(file: &Path) -> anyhow::Result<Option<String>> {
+    use io::ErrorKind::{NotADirectory, NotFound};
+
+    match fs::read_to_string(file) {
+        Ok(text) => Ok(Some(text)),
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+        Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
+    }
+}
+
+/// Reads the namespace that a directory declares in `file`. `None` if there is no such file.
+fn read_declared_namespace(file: &Path) -> anyhow::Result<Option<String>> {
+    let Some(text) = read_optional(file)? else {
+        return Ok(None);
+    };
+    let namespace = text.trim_start_matches('\u{feff}').trim();
+    ensure!(
+        !namespace.is_empty() && check_param(ParamName::Namespace, namespace).is_ok(),
+        "{} must contain only the id of a namespace, such as prod",
+        file.display()
+    );
+    Ok(Some(namespace.to_owned()))
 }
 
 /// Reads what [`save_seen`] has saved. `None` if there is no such file.
 fn load_seen(file: &Path) -> anyhow::Result<Option<Md5ByPath>> {
-    let Ok(bytes) = fs::read(file) else {
+    let Some(text) = read_optional(file)? else {
         return Ok(None);
     };
-    let seen =
-        serde_json::from_slice(&bytes).with_context(|| format!("remove {}", file.display()))?;
+    let seen = serde_json::from_str(&text).with_context(|| format!("remove {}", file.display()))?;
     Ok(Some(seen))
 }
 
@@ -398,14 +473,45 @@ fn save_seen(file: &Path, seen: &Md5ByPath) {
 }
 
 impl DirectoryArgs {
+    /// Determines the namespace. Fails if the directory and the command name different ones.
+    pub(super) fn open(self) -> anyhow::Result<ConfigDirectory> {
+        let file = self.dir.join(NAMESPACE_FILE);
+        let declared = read_declared_namespace(&file)?;
+        if let (Some(declared), Some(named)) = (&declared, &self.namespace) {
+            ensure!(
+                declared == named,
+                "nothing was changed: {} declares the namespace {declared}, so the directory \
+                 cannot be used for {named}",
+                file.display()
+            );
+        }
+
+        Ok(ConfigDirectory {
+            is_namespace_declared: declared.is_some(),
+            namespace: declared
+                .or(self.namespace)
+                .unwrap_or_else(|| DEFAULT_NAMESPACE.to_owned()),
+            dir: self.dir,
+            prune: self.prune,
+            target: self.target,
+        })
+    }
+}
+
+impl ConfigDirectory {
     /// Reads all files of all groups. Fails if there is no group.
     fn read_files(&self) -> anyhow::Result<DirectoryContents> {
         let mut contents = DirectoryContents::default();
         for (group, dir) in entries(&self.dir)? {
-            if !dir.is_dir() {
+            if group.starts_with('.') || !dir.is_dir() {
+                report_ignored(&group, &dir);
                 continue;
             }
             for (id, path) in entries(&dir)? {
+                if id.starts_with('.') {
+                    report_ignored(&id, &path);
+                    continue;
+                }
                 let key = ConfigKey::new(&self.namespace, &group, &id)
                     .with_context(|| path.display().to_string())?;
                 contents.configs.insert(key, Some(read(&path)?));
@@ -425,9 +531,8 @@ impl DirectoryArgs {
     /// Empty if the directory has none.
     fn read_index(&self) -> anyhow::Result<BTreeMap<String, ConfigAttributes>> {
         let file = self.dir.join(IndexFormat::Yaml.file_name());
-        let text = match fs::read_to_string(&file) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeMap::new()),
-            result => result.with_context(|| format!("cannot read {}", file.display()))?,
+        let Some(text) = read_optional(&file)? else {
+            return Ok(BTreeMap::new());
         };
 
         archive::read_index(&text).map_err(|error| match error {
@@ -515,19 +620,23 @@ impl DirectoryArgs {
             }
 
             plan.stored_md5s.insert(path, change.stored_md5.clone());
-            if change.new_md5() != change.stored_md5 {
-                plan.changes.push(change);
-            } else {
+            let new_md5 = change.new_md5();
+            if new_md5 == change.stored_md5 {
                 plan.unchanged.push(change);
+            } else if new_md5 == change.applied_md5 {
+                plan.drifted.push(change);
+            } else {
+                plan.changes.push(change);
             }
         }
         Ok(plan)
     }
 
-    /// Reads the content that a change replaces. Empty for a new config.
-    async fn stored_content(&self, change: &FileChange) -> anyhow::Result<String> {
+    /// Compares the content in the cluster with the file.
+    async fn content_diff(&self, change: &FileChange) -> anyhow::Result<ContentDiff> {
+        let wanted = change.content.as_deref().unwrap_or_default();
         if change.stored_md5.is_empty() {
-            return Ok(String::new());
+            return Ok(compare("", wanted));
         }
 
         let params = ConfigContentParams {
@@ -535,7 +644,7 @@ impl DirectoryArgs {
             ..Default::default()
         };
         let document = self.target.call(endpoints::GET_CONFIG, &params).await?;
-        Ok(document.content)
+        Ok(compare(&document.content, wanted))
     }
 
     /// The path in `.roster/` where the last seen MD5s are saved. It is named after the Raft group
@@ -552,13 +661,13 @@ impl DirectoryArgs {
         let name = format!("{raft_group} {}", self.namespace);
         Ok(self
             .dir
-            .join(".roster")
+            .join(STATE_DIRECTORY)
             .join(name.replace(|c: char| !c.is_alphanumeric() && c != '.', "-") + ".json"))
     }
 
-    /// Runs `roster config diff`: prints what `apply` would change, and saves the MD5s that it saw.
-    /// With `name_only` it reads and prints no stored contents. The exit code is 1 if anything
-    /// differs.
+    /// Runs `roster config diff`: prints what `apply` would change and what has drifted, and saves
+    /// the MD5s that it saw. With `name_only` it reads and prints no stored contents. The exit code
+    /// is 1 if anything differs.
     pub(super) async fn diff(&self, name_only: bool) -> anyhow::Result<ExitCode> {
         let plan = self.plan().await?;
 
@@ -588,12 +697,23 @@ impl DirectoryArgs {
                 ..change.summary()
             };
             if !name_only {
-                let before = self.stored_content(change).await?;
-                summary.diff = compare(&before, change.content.as_deref().unwrap_or_default());
+                summary.diff = self.content_diff(change).await?;
                 section += &format!("\n{}", format_diff(&summary.diff));
             }
             sections.push(section);
             json.push(summary);
+        }
+        let mut drift = Vec::new();
+        for change in &plan.drifted {
+            let mut section = change.describe_drift();
+            let mut summary = change.drift_summary();
+            summary.diff_omitted = name_only;
+            if !name_only {
+                summary.diff = self.content_diff(change).await?;
+                section += &format!("\n{}", format_diff(&summary.diff));
+            }
+            sections.push(section);
+            drift.push(summary);
         }
         if sections.is_empty() {
             sections.push("no differences".into());
@@ -608,10 +728,12 @@ impl DirectoryArgs {
         save_seen(&self.seen_file().await?, &plan.stored_md5s);
         let separator = if name_only { "\n" } else { "\n\n" };
         self.target.report(
-            &serde_json::json!({"changes": json}),
+            &serde_json::json!({"changes": json, "drift": drift}),
             &sections.join(separator),
         )?;
-        Ok(success_if(plan.changes.is_empty()))
+        Ok(success_if(
+            plan.changes.is_empty() && plan.drifted.is_empty(),
+        ))
     }
 
     /// The request that makes a batch of changes.
@@ -626,6 +748,7 @@ impl DirectoryArgs {
             // `check_changes` has checked the syntax, unless the operator opted out.
             skip_check: true,
             force_conflicts: checks.force_conflicts,
+            namespace_declared: self.is_namespace_declared,
             message: message.into(),
             ..ApplyRequest::default()
         };
@@ -636,21 +759,36 @@ impl DirectoryArgs {
     }
 
     /// After a failed apply, adds the changes that were made to `seen`, so that the next apply does
-    /// not take them for somebody else's. Returns a summary for the operator.
-    async fn record_progress(&self, changes: &[FileChange], seen: &mut Md5ByPath) -> String {
+    /// not take them for somebody else's. `request_ids` has the batches that have succeeded.
+    /// Returns a summary for the operator.
+    async fn record_progress(
+        &self,
+        changes: &[FileChange],
+        seen: &mut Md5ByPath,
+        mut request_ids: Vec<u64>,
+    ) -> String {
         let Ok(stored) = self.stored_versions().await else {
             return "some changes may have been made; run `roster config diff`".into();
         };
 
         let mut made = 0;
         for change in changes {
-            let stored_md5 = stored.get(&change.key).map_or("", |version| &version.md5);
-            if stored_md5 == change.new_md5() {
+            let version = stored.get(&change.key);
+            if version.map_or("", |version| &version.md5) == change.new_md5() {
                 seen.insert(change.path(), change.new_md5());
                 made += 1;
+
+                // The failed batch has returned no id, but its versions have it.
+                let id = version.and_then(|version| version.by.request_id);
+                request_ids.extend(id.filter(|id| !request_ids.contains(id)));
             }
         }
-        format!("{made} of {} changes were made", changes.len())
+
+        let summary = format!("{made} of {} changes were made", changes.len());
+        if request_ids.is_empty() {
+            return summary;
+        }
+        format!("{summary} ({})", revert_hint(&self.namespace, &request_ids))
     }
 
     /// Runs `roster config apply`: makes the configs equal to the files. Changes
@@ -661,10 +799,18 @@ impl DirectoryArgs {
         options: &ChangeOptions,
     ) -> anyhow::Result<ExitCode> {
         let DirectoryPlan {
-            changes,
+            mut changes,
+            mut drifted,
             unchanged,
             mut stored_md5s,
         } = self.plan().await?;
+        if checks.force_conflicts {
+            changes.append(&mut drifted);
+        }
+        for change in &drifted {
+            say(format_args!("{}", change.describe_drift()));
+        }
+
         let seen_file = self.seen_file().await?;
         check_changes(&changes, load_seen(&seen_file)?.as_ref(), checks)?;
 
@@ -700,15 +846,26 @@ impl DirectoryArgs {
             options.wait.prepare(&self.target, configs).await?
         };
 
-        for request in requests {
+        let mut request_ids = Vec::new();
+        for (batch, request) in batches.iter().zip(requests) {
             let endpoint = endpoints::APPLY_CONFIGS;
             let sending =
                 self.target
                     .call_encoded(RequestEffect::Change, BATCH_TIMEOUT, endpoint, request);
-            if let Err(error) = AllowSimilar::GIVEN.around(sending).await {
-                let progress = self.record_progress(&changes, &mut stored_md5s).await;
-                save_seen(&seen_file, &stored_md5s);
-                return Err(error.context(progress));
+            let response = match AllowSimilar::GIVEN.around(sending).await {
+                Ok(response) => response,
+                Err(error) => {
+                    let progress = self
+                        .record_progress(&changes, &mut stored_md5s, request_ids)
+                        .await;
+                    save_seen(&seen_file, &stored_md5s);
+                    return Err(error.context(progress));
+                }
+            };
+
+            // A batch that only records unchanged configs leaves nothing to revert.
+            if batch.iter().any(|file| file.new_md5() != file.stored_md5) {
+                request_ids.push(response.request_id);
             }
         }
         stored_md5s.extend(
@@ -719,10 +876,13 @@ impl DirectoryArgs {
         save_seen(&seen_file, &stored_md5s);
 
         let json: Vec<_> = changes.iter().map(FileChange::summary).collect();
-        self.target.report(
-            &serde_json::json!({"changes": json}),
-            &describe_applied(&changes),
-        )?;
+        let drift: Vec<_> = drifted.iter().map(FileChange::drift_summary).collect();
+        let mut text = describe_applied(&changes);
+        if !request_ids.is_empty() {
+            text += &format!("\n{}", revert_hint(&self.namespace, &request_ids));
+        }
+        let json = json!({"changes": json, "drift": drift, "requestIds": request_ids});
+        self.target.report(&json, &text)?;
         options
             .wait
             .until_delivered(&self.target, awaited, None)

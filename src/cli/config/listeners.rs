@@ -1,16 +1,22 @@
 //! Shows the listeners of a config, and waits until they have its content.
 
-use std::{collections::BTreeMap, process::ExitCode, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    process::ExitCode,
+    time::Duration,
+};
 
 use clap::Args;
+use compact_str::CompactString;
 use roster_process::terminal::{say, warn};
 use roster_schema::{
-    ConfigListenerEntry, ConfigListenerList, ConfigParams, ConfigReference, ErrorCode, endpoints,
+    ConfigContentParams, ConfigListenerEntry, ConfigListenerList, ConfigParams, ConfigReference,
+    ErrorCode, endpoints,
 };
 use tokio::time::{Instant, sleep};
 
 use super::ConfigArgs;
-use crate::{ApiArgs, client::reason_of, row, success_if, table, warn_of_missing_nodes};
+use crate::{ApiArgs, client::reason_of, joined, row, success_if, table, warn_of_missing_nodes};
 
 /// Pause between two questions to the node.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -19,8 +25,8 @@ const OBSERVATION: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct WaitOption {
-    /// Return when all listeners have the new content. The exit code is 1 if some do not, or if a
-    /// config has lost all its listeners.
+    /// Return when all listeners have the new content. The exit code is 1 if some do not, if a
+    /// config has lost all its listeners, or if all of them are in gray releases.
     #[arg(long)]
     wait: bool,
     /// How long --wait waits.
@@ -87,6 +93,8 @@ pub(super) struct AwaitedConfig {
     config: ConfigReference,
     /// The number of its listeners before the change.
     listeners_before: usize,
+    /// Whether the command has published a content, which should reach some listener.
+    has_new_content: bool,
     polling: PollingClients,
     list: ConfigListenerList,
     /// The clients that were notified, and have not polled again.
@@ -101,6 +109,11 @@ impl AwaitedConfig {
             config,
             ..Self::default()
         }
+    }
+
+    /// Notes that the command only removes the config, or stops one of its gray releases.
+    pub(super) fn expect_no_new_content(&mut self) {
+        self.has_new_content = false;
     }
 
     fn has_lost_listeners(&self) -> bool {
@@ -127,12 +140,24 @@ impl AwaitedConfig {
         Ok(())
     }
 
-    /// Says how the wait has ended for this config.
-    fn report(&self, published_md5: Option<&str>) {
+    /// Says how the wait has ended for this config. Returns whether it has succeeded.
+    async fn report(&self, target: &ApiArgs, published_md5: Option<&str>) -> anyhow::Result<bool> {
         let name = &self.config.data_id;
         if self.is_delivered {
-            say_delivered(&self.config, &self.list, published_md5);
-        } else if self.has_lost_listeners() {
+            let has_gray = self
+                .list
+                .listeners
+                .iter()
+                .any(|listener| !listener.gray.is_empty());
+            let md5 = match published_md5 {
+                Some(md5) => Some(md5.into()),
+                None if has_gray => fetch_md5(target, self.config.clone()).await?,
+                None => None,
+            };
+            return Ok(self.report_delivery(md5.as_deref()));
+        }
+
+        if self.has_lost_listeners() {
             say(format_args!(
                 "{name}: none of its {} listeners is left; check whether the change has stopped \
                  their applications",
@@ -142,6 +167,37 @@ impl AwaitedConfig {
         } else {
             say_undelivered(name, &self.list, &self.vanished);
         }
+        Ok(false)
+    }
+
+    /// Says how many of the listeners, which are all up to date, have the content with this `md5`.
+    /// Returns false if gray releases keep a new content from all of them.
+    fn report_delivery(&self, md5: Option<&str>) -> bool {
+        let listeners = &self.list.listeners;
+        let others: Vec<_> = listeners
+            .iter()
+            .filter(|listener| md5.is_some_and(|md5| listener.md5 != md5))
+            .collect();
+        let gray_releases: BTreeSet<_> = others
+            .iter()
+            .map(|listener| listener.gray.clone())
+            .filter(|gray| !gray.is_empty())
+            .collect();
+        if gray_releases.is_empty() {
+            say_delivered(&self.config, &self.list, others.len());
+            return true;
+        }
+
+        let total = listeners.len();
+        let reached = total - others.len();
+        say(format_args!(
+            "{}: {reached} of {total} listeners have the published content; promote or stop the \
+             gray releases that override it: {}",
+            self.config.data_id,
+            joined(&Vec::from_iter(gray_releases))
+        ));
+        warn_of_missing_nodes(&self.list.unresponsive_nodes, &self.list.down_nodes);
+        reached > 0 || !self.has_new_content
     }
 }
 
@@ -167,6 +223,7 @@ impl WaitOption {
             awaited.push(AwaitedConfig {
                 config,
                 listeners_before,
+                has_new_content: true,
                 ..AwaitedConfig::default()
             });
         }
@@ -194,8 +251,8 @@ impl WaitOption {
 
     /// With `--wait`, polls until all nodes that are not down report that the listeners of these
     /// configs have their content, and that no config has lost all its listeners. After `--timeout`
-    /// it says what is missing, and the exit code is a failure. With `published_md5`, the MD5 of a
-    /// new content, it also says if only some listeners get that content.
+    /// it says what is missing, and the exit code is a failure. It also says if only some listeners
+    /// get the content with the MD5 `published_md5`, or by default the content of the config.
     pub(super) async fn until_delivered(
         &self,
         target: &ApiArgs,
@@ -209,29 +266,29 @@ impl WaitOption {
         let deadline = Instant::now() + self.timeout;
         let had_listeners = configs.iter().any(|config| config.listeners_before > 0);
         let mut first_delivery = None;
-        let is_delivered = loop {
+        loop {
             for config in &mut configs {
                 config.refresh(target).await?;
             }
 
             let now = Instant::now();
-            let is_delivered = configs.iter().all(|config| config.is_delivered);
-            if is_delivered {
+            if configs.iter().all(|config| config.is_delivered) {
                 let since = *first_delivery.get_or_insert(now);
                 if !had_listeners || now >= since + OBSERVATION {
-                    break true;
+                    break;
                 }
             }
             if now >= deadline {
-                break is_delivered;
+                break;
             }
             sleep(PAUSE).await;
-        };
-
-        for config in &configs {
-            config.report(published_md5);
         }
-        Ok(success_if(is_delivered))
+
+        let mut has_succeeded = true;
+        for config in &configs {
+            has_succeeded &= config.report(target, published_md5).await?;
+        }
+        Ok(success_if(has_succeeded))
     }
 }
 
@@ -244,9 +301,25 @@ async fn fetch_listeners(
         .await
 }
 
-/// Says that all listeners of a config are up to date. During a gray release, only some of them
-/// have the content with the MD5 `published_md5`.
-fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, published_md5: Option<&str>) {
+/// The MD5 of the content for clients outside of gray releases. `None` if there is none.
+async fn fetch_md5(
+    target: &ApiArgs,
+    config: ConfigReference,
+) -> anyhow::Result<Option<CompactString>> {
+    let params = ConfigContentParams {
+        config,
+        ..Default::default()
+    };
+    match target.call(endpoints::GET_CONFIG, &params).await {
+        Ok(document) => Ok(Some(document.version.md5)),
+        Err(error) if reason_of(&error) == Some(ErrorCode::ConfigNotFound) => Ok(None),
+        Err(error) => Err(error),
+    }
+}
+
+/// Says that all listeners of a config are up to date. If the new content is a gray release, it is
+/// not meant for the `unaffected` ones.
+fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, unaffected: usize) {
     let total = list.listeners.len();
     let name = &config.data_id;
     if total == 0 {
@@ -268,14 +341,11 @@ fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, published_
         ));
     }
 
-    if let Some(md5) = published_md5 {
-        let reached = list.listeners.iter().filter(|listener| listener.md5 == md5);
-        let count = reached.count();
-        if count < total {
-            say(format_args!(
-                "{name}: the new content is for {count} of them"
-            ));
-        }
+    if unaffected > 0 {
+        say(format_args!(
+            "{name}: the new content is for {} of them",
+            total - unaffected
+        ));
     }
     warn_of_missing_nodes(&list.unresponsive_nodes, &list.down_nodes);
 }

@@ -1,9 +1,11 @@
 //! The command `roster config`. `directory.rs` has `diff` and `apply`, `archive.rs` has `export`
-//! and `import`, and `listeners.rs` has `listeners` and `--wait`. `sql_dump.rs` reads SQL dumps.
+//! and `import`, and `listeners.rs` has `listeners` and `--wait`. `revert.rs` has `revert`, and
+//! `sql_dump.rs` reads SQL dumps.
 
 mod archive;
 mod directory;
 mod listeners;
+mod revert;
 mod sql_dump;
 
 use std::{
@@ -21,9 +23,10 @@ use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
 use roster_process::terminal::warn;
 use roster_schema::{
-    ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams, ConfigReference,
-    ConfigVersion, ContentDiff, ErrorCode, NoInput, PromoteRequest, PublishRequest,
-    PublishResponse, RemoveConfigParams, RestoreConfigRequest, endpoints, split_list,
+    ChangeAuthor, ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams,
+    ConfigReference, ConfigVersion, ContentDiff, ErrorCode, NoInput, PromoteRequest,
+    PublishRequest, PublishResponse, RemoveConfigParams, RestoreConfigRequest, endpoints,
+    split_list,
 };
 
 use crate::{
@@ -94,6 +97,9 @@ pub(super) enum ConfigCommand {
         #[command(flatten)]
         change: ChangeOptions,
     },
+    /// Revert a whole apply or import. Configs that have changed since stay as they are, and the
+    /// exit code is then 1.
+    Revert(revert::RevertArgs),
     /// List the clients that listen to a config, and whether they have its content.
     Listeners(ConfigArgs),
     /// Show how the files DIR/GROUP/dataId differ from the configs. The exit code is 1 if they do,
@@ -105,8 +111,8 @@ pub(super) enum ConfigCommand {
         #[arg(long)]
         name_only: bool,
     },
-    /// Make the configs equal to the files DIR/GROUP/dataId, unless that would undo a change by
-    /// somebody else.
+    /// Publish the files DIR/GROUP/dataId that have changed since the last apply, unless somebody
+    /// else has changed the same config.
     Apply {
         #[command(flatten)]
         directory: directory::DirectoryArgs,
@@ -318,7 +324,10 @@ impl ConfigArgs {
             message: change.message.as_str().into(),
             ..Default::default()
         };
-        let awaited = self.prepare_wait(change).await?;
+        let mut awaited = self.prepare_wait(change).await?;
+        awaited
+            .iter_mut()
+            .for_each(AwaitedConfig::expect_no_new_content);
         let call = change
             .plan
             .call(&self.target, endpoints::REMOVE_CONFIG, &params);
@@ -397,17 +406,22 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             revision,
             change,
         } => restore(&config, revision, &change).await,
+        ConfigCommand::Revert(args) => args.run().await,
         ConfigCommand::Listeners(config) => listeners::show(&config).await,
         ConfigCommand::Diff {
             directory,
             name_only,
-        } => directory.diff(name_only).await,
+        } => directory.open()?.diff(name_only).await,
         ConfigCommand::Apply {
             directory,
             checks,
             change,
             similar,
-        } => similar.around(directory.apply(checks, &change)).await,
+        } => {
+            similar
+                .around(directory.open()?.apply(checks, &change))
+                .await
+        }
         ConfigCommand::Export(args) => args.run().await,
         ConfigCommand::Import(args) => args.allow_similar().around(args.run()).await,
     }
@@ -619,7 +633,13 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     let history = confirm_absence(&config.target, result).await?;
     warn_without_quorum(&config.target).await;
 
-    let mut table = table(&[&VERSION_COLUMNS[..], &["FOR", "MESSAGE", "STATE"]].concat());
+    let mut table = table(
+        &[
+            &VERSION_COLUMNS[..],
+            &["FOR", "REQUEST", "MESSAGE", "STATE"],
+        ]
+        .concat(),
+    );
     for entry in &history.versions {
         let version = &entry.version;
         let clients = if version.gray.is_empty() {
@@ -629,9 +649,10 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
         };
         let state = match &entry.removal {
             Some(removal) => format!(
-                "removed {} by {} {}",
+                "removed {} by {} {} {}",
                 moment(removal.at),
                 removal.by.name(),
+                request_of(&removal.by),
                 removal.by.message
             ),
             None if entry.current => "current".into(),
@@ -639,10 +660,20 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
         };
 
         let mut cells = version_cells(version);
-        cells.extend(row(&[&clients, &version.by.message, &state]));
+        cells.extend(row(&[
+            &clients,
+            &request_of(&version.by),
+            &version.by.message,
+            &state,
+        ]));
         table.add_row(cells);
     }
     config.target.report(&history, &table.to_string())
+}
+
+/// The id of the request that made a change. Empty for what a migration has copied.
+fn request_of(by: &ChangeAuthor) -> String {
+    by.request_id.map(|id| id.to_string()).unwrap_or_default()
 }
 
 /// The columns with which each table of versions begins.

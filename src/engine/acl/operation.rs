@@ -353,6 +353,8 @@ operations! {
     ImportConfigs "importConfigs" Write(Configs), Audited;
     /// Publishes and removes configs, unless that would undo a change since the last apply.
     ApplyConfigs "applyConfigs" Write(Configs), Audited;
+    /// Reverts the config changes of one request, such as an apply or an import.
+    RevertConfigs "revertConfigs" Write(Configs), Audited;
     /// Tells what some changes would do, without making them. Each needs its own permission.
     PlanChanges "planChanges" Login;
     /// Copies configs.

@@ -317,6 +317,15 @@ impl Configs {
         all
     }
 
+    /// The former versions in a namespace, in the order of their names and revisions.
+    pub fn former_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a FormerConfig> {
+        let all = self
+            .former
+            .range((ConfigKey::first(namespace), 0)..)
+            .map(|(_, former)| &**former);
+        all.take_while(move |former| former.config.key.namespace == namespace)
+    }
+
     /// The last version of each config that was removed, as far as the history has it.
     pub fn removed(&self) -> BTreeMap<&ConfigKey, &FormerConfig> {
         let mut removed = BTreeMap::new();

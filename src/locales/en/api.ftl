@@ -57,6 +57,7 @@ invalid-host = { $ip } is no IP address or host name that callers can use; write
 metadata-published = the instance was registered with the metadata { $key }, so you can change its value but not remove it
 config-not-found = there is no config { $config }
 revision-not-found = there is no config { $config } with revision { $revision }
+request-not-found = the history of the namespace { $namespace } has no config change by the request { $request }; check the namespace, and the id in `roster config history`
 gray-release-not-found = there is no config { $config } with the gray release { $gray }
 config-exists = the config { $config } exists already, and stays as it is
 config-changed = somebody else has changed { $config }; read it again, and repeat your change

@@ -57,6 +57,7 @@ invalid-host = { $ip } 不是调用方可用的 IP 地址或主机名。请不�
 metadata-published = 实例注册时带有元数据 { $key }，只能修改其值，不能删除。
 config-not-found = 配置 { $config } 不存在。
 revision-not-found = 配置 { $config } 没有版本 { $revision }。
+request-not-found = 命名空间 { $namespace } 的历史中没有请求 { $request } 所做的配置修改。请检查命名空间，并用 `roster config history` 核对请求 ID。
 gray-release-not-found = 配置 { $config } 没有灰度发布 { $gray }。
 config-exists = 配置 { $config } 已存在，未做修改。
 config-changed = { $config } 已被他人修改。请重新读取后再修改。

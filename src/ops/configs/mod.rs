@@ -3,7 +3,8 @@
 //! `search.rs` finds configs, `batch.rs` imports, copies and removes several, `listeners.rs` asks
 //! all nodes who has which content, `compare.rs` shows how two contents differ, and `merge.rs`
 //! combines two edits. `changes.rs` finds changes by their time, and those before a failure.
-//! `promotion.rs` tells whether a gray release lacks a change of its config.
+//! `promotion.rs` tells whether a gray release lacks a change of its config, and `revert.rs` finds
+//! the changes of one request.
 
 pub mod archive;
 pub mod batch;
@@ -12,6 +13,7 @@ pub mod compare;
 pub(crate) mod listeners;
 pub mod merge;
 mod promotion;
+pub mod revert;
 pub mod search;
 pub mod syntax;
 

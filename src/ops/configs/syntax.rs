@@ -33,8 +33,8 @@ impl Mistake {
 }
 
 /// Checks the syntax of a config's content, and returns the first mistake that the usual parsers of
-/// its format would refuse. A leading byte order mark is ignored. Text and HTML are valid unless they
-/// have an unresolved merge conflict.
+/// its format would refuse. A leading byte order mark is ignored. Text and HTML are valid unless
+/// they have an unresolved merge conflict.
 pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
     let text = text.trim_start_matches('\u{feff}');
     let checked = check_conflict_markers(format, text).and_then(|()| match format {

@@ -64,6 +64,7 @@ pub(super) struct ContentChange {
     pub(super) gray: CompactString,
     pub(super) action: PlanAction,
     pub(super) is_copy: bool,
+    pub(super) is_namespace_confirmed: bool,
     pub(super) before: Configs,
     pub(super) after: Configs,
 }
@@ -79,11 +80,13 @@ impl ContentChange {
         self.action == PlanAction::Replace && self.is_copy
     }
 
-    /// Whether the sender gives an existing config another content for all clients.
+    /// Whether the sender gives an existing config another content for all clients, and that
+    /// content may be meant for another namespace.
     fn edits(&self) -> bool {
         let before = self.before.get(&self.key, "").map(|config| &config.md5);
         let after = self.after.get(&self.key, "").map(|config| &config.md5);
-        self.action == PlanAction::Replace && !self.is_copy && before != after
+        let is_unconfirmed = !self.is_copy && !self.is_namespace_confirmed;
+        self.action == PlanAction::Replace && is_unconfirmed && before != after
     }
 
     /// Whether the listener gets another content because of this change.

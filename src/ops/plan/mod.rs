@@ -57,6 +57,10 @@ pub struct Change {
     pub is_copy: bool,
     /// Whether they come from a backup. See [`Command::is_restore`].
     pub is_restore: bool,
+    /// Whether the contents are known to be meant for their namespace, however many they are.
+    pub is_namespace_confirmed: bool,
+    /// The configs that a revert leaves as they are. The sender must be allowed to read them.
+    pub unreverted: Vec<PlannedChange>,
     /// The configs that an import leaves out, because they exist.
     pub skipped: Vec<Config>,
     /// The files of an import that are no configs.
@@ -117,6 +121,7 @@ struct OpenStep {
     plan: StepPlan,
     fingerprint: Fingerprint,
     is_copy: bool,
+    is_namespace_confirmed: bool,
     /// The configs that it changes, each with the index of its change.
     configs: Vec<(usize, ConfigKey)>,
 }
@@ -164,8 +169,10 @@ impl Planner {
 
         let mut step = OpenStep {
             is_copy: change.is_copy,
+            is_namespace_confirmed: change.is_namespace_confirmed,
             ..OpenStep::default()
         };
+        step.plan.changes = change.unreverted;
         for proposal in change.proposals {
             let mut subjects = Subject::all_of(&proposal, self.run.configs());
             for (service, address) in &change.host_instances {
@@ -330,6 +337,7 @@ impl Planner {
                     gray,
                     action,
                     is_copy: step.is_copy,
+                    is_namespace_confirmed: step.is_namespace_confirmed,
                     before: configs_before.clone(),
                     after: self.run.configs().clone(),
                 };

@@ -73,6 +73,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "urls") => Reference("http://127.0.0.1:1", "http://127.0.0.1:1"),
         (_, "gray_tag") => Reference("blue", "bleu"),
         (_, "revision" | "base_revision" | "from" | "to") => Reference("REVISION", "99999"),
+        (_, "request_ids") => Reference("REQUEST", "99999"),
         ("config set", "file") => Reference("draft", "missing"),
         ("config import", "file") => Reference("all.zip", "missing"),
         (_, "file") if family == "cluster" => Reference("saved", "missing"),
@@ -164,7 +165,8 @@ async fn no_command_succeeds_with_a_wrong_name() {
     let shop = Shop::open().await;
     let before = shop.state().await;
     let configs = shop.node.try_get("/roster/v1/configs?namespace=prod").await;
-    let revision = configs.expect("listed")["configs"][0]["revision"].to_string();
+    let version = &configs.expect("listed")["configs"][0];
+    let [revision, request] = ["revision", "requestId"].map(|name| version[name].to_string());
 
     let mut root = OperatorCommand::augment_subcommands(Command::new("roster"));
     root.build();
@@ -190,7 +192,11 @@ async fn no_command_succeeds_with_a_wrong_name() {
 
         for (words, texts) in mistakes(path, &arguments) {
             tried += 1;
-            match shop.run(&words.replace("REVISION", &revision)) {
+            match shop.run(
+                &words
+                    .replace("REVISION", &revision)
+                    .replace("REQUEST", &request),
+            ) {
                 Err(said) if texts.iter().all(|text| said.contains(text)) => {}
                 result => faults.push(format!("{words}: {result:?}")),
             }

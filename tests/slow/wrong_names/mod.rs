@@ -154,6 +154,10 @@ const CONFIG_MISTAKES: &[(&str, &str)] = &[
     ),
     ("config import all.zip", "in the namespace prod"),
     (
+        "config import all.zip -n prod --dialect mysql",
+        "only for a dump",
+    ),
+    (
         "config set a.yaml draft -n prdo --wait --allow-similar",
         "mean prod?",
     ),
@@ -195,6 +199,8 @@ const ACCESS_MISTAKES: &[(&str, &str)] = &[
     ("user add Alice", "mean alice?"),
     ("role assign alice sellers", "no such user"),
     ("role assign role_admin alice", "mean ROLE_ADMIN?"),
+    ("role assign admin alice", "mean ROLE_ADMIN?"),
+    ("role assign Administrators alice", "mean ROLE_ADMIN?"),
     ("role grant sellers live:*:* r", "the id of \"live\""),
     ("role grant sellers prod:*:cart r", "naming/service"),
     ("role grant sellers prod:*:naming/crat r", "mean cart"),
@@ -288,6 +294,7 @@ async fn what_is_meant_is_not_refused() {
         "config import all.zip -n used",
         "config import all.zip --allow-similar",
         "user add Alice --allow-similar",
+        "role assign admin alice --allow-similar",
         "instance register db 127.0.0.9:1 --metadata methods=get,put --metadata dn=cn=a,ou=b",
         "config set orders.yaml draft -n prod --group prod",
         "instance register db 127.0.0.1.example:5432",
@@ -329,6 +336,26 @@ async fn what_is_meant_is_not_refused() {
         shop.run(&format!("{words} --ignore-not-found"))
             .expect(words);
     }
+}
+
+#[tokio::test]
+async fn an_assignment_says_if_its_role_allows_nothing() {
+    let shop = Shop::open().await;
+    shop.run("user add bob").expect("added");
+    let notes = |words: &str| {
+        let mut command = roster();
+        command
+            .args(words.split(' '))
+            .env("ROSTER_SERVER", &shop.node.address);
+        let output = command.output().expect("runs");
+        assert!(output.status.success(), "{words}");
+        String::from_utf8(output.stderr).expect("UTF-8")
+    };
+
+    assert!(notes("role assign buyers alice").contains("buyers is new, and has no permissions"));
+    assert!(notes("role assign buyers bob").contains("buyers has no permissions"));
+    assert_eq!(notes("role assign sellers bob"), "");
+    assert_eq!(notes("role assign ROLE_ADMIN bob"), "");
 }
 
 #[tokio::test]

@@ -116,6 +116,36 @@ async function rollBackPipeline(session) {
   must((await session.content(name)) === settings("prod", 20), "the rollback stays");
 }
 
+async function revertApply(session) {
+  const { page, dialog } = session;
+  const apply = (names, host) =>
+    session.node.ask("POST", "/roster/v1/configs/apply", { namespace: session.namespace, publish: names.map((dataId) => ({ dataId, content: settings(host) })) });
+  await apply(["cart.yaml", "stock.yaml", "billing.yaml"], "staging");
+  await apply(["cart.yaml", "stock.yaml", "billing.yaml", "debug.yaml"], "dev");
+  await session.publish("billing.yaml", settings("hotfix"));
+
+  await session.open("config", { dataId: "cart.yaml" });
+  await page.getByRole("row").filter({ hasText: "current" }).getByRole("button", { name: "Revert request" }).click();
+  const change = (name) => dialog.locator("details").filter({ hasText: name });
+  await change("billing.yaml").getByText("nacos has changed it since").waitFor();
+  await change("stock.yaml").getByText("+ url: jdbc:mysql://staging/shop").waitFor();
+  await change("debug.yaml").getByText("Will be removed").waitFor();
+  await session.picture("plan-revert");
+  await session.pressAndLoad("Revert");
+
+  await page.getByRole("cell", { name: "reverted request" }).waitFor();
+  for (const [name, host] of [["cart.yaml", "staging"], ["stock.yaml", "staging"], ["billing.yaml", "hotfix"]]) {
+    must((await session.content(name)) === settings(host), `${name} is for ${host}`);
+  }
+  must(!(await session.get("/configs")).configs.some(({ dataId }) => dataId === "debug.yaml"), "the new config is removed");
+  await session.picture("history-reverted");
+
+  await session.open("config", { dataId: "debug.yaml" });
+  await press(page, "Revert removal");
+  await session.pressAndLoad("Revert");
+  must((await session.content("debug.yaml")) === settings("dev"), "a revert can be reverted");
+}
+
 async function weighToZero(session, others) {
   const { page, node } = session;
   for (const ip of ["10.0.0.5", "10.0.0.6"]) await node.register(INTERFACE, ip, 20880);
@@ -165,6 +195,7 @@ export async function previewChanges(browser, program, pictures) {
     await step("Enter does not discard a colleague's change of the same line", () => keepConflictingLine(session));
     await step("sees a running gray release, whose promotion undoes no change unasked", () => changeDuringGrayRelease(session));
     await step("rolls a config back, and the next apply leaves it so", () => rollBackPipeline(session));
+    await step("reverts a whole apply from the history, except for a later hotfix", () => revertApply(session));
     await step("is warned of weights that leave no instance", () => weighToZero(session, others));
     await step("is asked before a setting leaves no instance", () => endProtection(session));
   } finally {

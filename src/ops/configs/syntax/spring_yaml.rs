@@ -124,7 +124,7 @@ fn check_between_scalars(
     Ok(())
 }
 
-/// Whether SnakeYAML takes a part of a plain scalar inside `[]` or `{}` for an indicator, and fails.
+/// Whether SnakeYAML takes a part of a plain scalar inside `[]` or `{}` for an indicator.
 fn breaks_flow(source: &str) -> bool {
     source.starts_with(':') || source.rfind('?').is_some_and(|offset| offset > 0)
 }
