@@ -789,4 +789,14 @@ impl Authorizer {
     pub fn refusals(&self) -> Vec<Refusal> {
         self.refusals.all()
     }
+
+    /// The registrations of applications for a service that this node has denied lately. Empty in
+    /// the mode `observe`, in which they succeed.
+    pub fn denied_registrations(&self, service: &roster_model::ServiceKey) -> Vec<Refusal> {
+        if self.mode != AuthMode::On {
+            return Vec::new();
+        }
+        self.refusals
+            .of_registrations(&AccessTarget::Services(service.into()))
+    }
 }

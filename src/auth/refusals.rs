@@ -216,6 +216,22 @@ impl Refusals {
         unaudited
     }
 
+    /// The remembered refusals of applications that tried to register an instance at `target`.
+    pub(super) fn of_registrations(&self, target: &AccessTarget) -> Vec<Refusal> {
+        use OperationId::{BeatInstance, RegisterInstance, RegisterOrBeatInstance};
+
+        let target = target.to_string();
+        let table = self.0.lock();
+        let matching = table.recent.values().filter(|refusal| {
+            matches!(
+                refusal.operation,
+                RegisterInstance | RegisterOrBeatInstance | BeatInstance
+            ) && refusal.target == target
+                && !refusal.is_interactive
+        });
+        matching.cloned().collect()
+    }
+
     /// All remembered refusals, the newest first.
     pub(super) fn all(&self) -> Vec<Refusal> {
         let table = self.0.lock();

@@ -39,6 +39,10 @@ pub(super) struct EventTable {
     pub(super) missing_nodes: Vec<CompactString>,
     /// Whether the visitor's permissions may hide some events.
     pub(super) is_filtered: bool,
+    /// The first text of the summary, which describes the newest problem if there is one.
+    pub(super) diagnosis: Option<String>,
+    /// Whether a registered instance has a problem, or the last registration was denied.
+    pub(super) has_problem: bool,
 }
 
 /// An event with its links.
@@ -185,6 +189,8 @@ impl EventTable {
                 .is_some_and(|row| now.saturating_sub(row.event.at) < ACK_WINDOW_MILLIS),
             missing_nodes: [&history.unresponsive_nodes[..], &history.down_nodes[..]].concat(),
             is_filtered: history.filtered_by_permissions,
+            diagnosis: history.answer.first().cloned(),
+            has_problem: history.has_problem,
             rows,
         }
     }

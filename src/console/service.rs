@@ -73,6 +73,8 @@ struct ServicePage<'a> {
     address: &'a str,
     all: InstancePage,
     state: Badge,
+    /// Why some or all instances get no traffic.
+    diagnosis: Option<String>,
     /// Whether its instances were deregistered, and nobody calls it.
     is_harmless: bool,
     figures: [KeyFigure; 5],
@@ -87,8 +89,8 @@ struct ServicePage<'a> {
 }
 
 /// `GET /console/service?namespace=&group=&service=&address=&page=`: the instances, subscribers,
-/// dependencies and history of a service. For a service that is gone it shows only the history, if
-/// there is one.
+/// dependencies and history of a service. For a service that does not exist it shows only the
+/// explanation and the history, if the nodes know anything about it.
 pub(super) async fn show(context: &PageContext) -> PageResult {
     let service = context.service();
     let address = context.param("address");
@@ -113,10 +115,9 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         EventTable::latest(context, Some(&service))
     );
 
-    // If the service is gone, people want to know why.
+    // If the service is gone, or could never register, people want to know why.
     let is_gone = matches!(&listing, Err(error) if error.is(ErrorCode::ServiceNotFound));
-    let has_history = matches!(&events, Ok(Some(events)) if !events.rows.is_empty());
-    if is_gone && has_history {
+    if is_gone && matches!(events, Ok(Some(_))) {
         return history::show(context).await;
     }
 
@@ -139,9 +140,17 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         }
     }
 
+    let events = events?;
+    let is_impaired = totals.callable_count == 0 || totals.lost_count > 0;
+    let diagnosis = events
+        .as_ref()
+        .filter(|events| is_impaired || events.has_problem)
+        .and_then(|events| events.diagnosis.clone());
+
     let page = ServicePage {
         frame: context.frame(Section::Services, service.name.as_str()),
         state,
+        diagnosis,
         is_harmless,
         figures,
         may_change: context.may_change(&service),
@@ -154,7 +163,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         charts: charts?,
         pager: Pager::new("/console/service", &pager_query, page_number, listing.count),
         readers,
-        events: events?,
+        events,
         service: &service,
         address,
         all: listing,

@@ -124,7 +124,7 @@ pub enum Cause {
     /// The node of the client was down or left, and the client did not come to another node during
     /// its lease.
     LeaseOver(NodeId),
-    /// The client had registered the same again at another node, and ended that.
+    /// The client has reconnected, and its new registration has replaced this one.
     Replaced,
     /// The publication had a lease, and another program registered another service at its address.
     AddressReused,
@@ -150,6 +150,9 @@ pub enum Cause {
     /// The client is still suspected, but its instance is beyond the limit of what suspicion may
     /// make unhealthy.
     SuspicionLimit,
+    /// The client had reconnected, and its new registration has ended too, for this cause. `None`
+    /// if this node could not observe that end.
+    SuccessorEnded(Option<Box<Cause>>),
 }
 
 impl Cause {
@@ -159,6 +162,16 @@ impl Cause {
         client
             .origin()
             .map_or(Self::Client, |origin| Self::Origin(Box::new(origin.into())))
+    }
+
+    /// The cause for a client's earlier registrations, after its newest one has ended with `cause`.
+    pub fn after_successor(cause: &Self) -> Self {
+        match cause.original() {
+            Self::Reported(..) | Self::Unknown | Self::Loaded | Self::SuccessorEnded(_) => {
+                Self::SuccessorEnded(None)
+            }
+            known => Self::SuccessorEnded(Some(Box::new(known.clone()))),
+        }
     }
 
     /// Whether a change with this cause came from another node, Raft or the disk, or is made by
@@ -174,6 +187,7 @@ impl Cause {
             Cause::LeaseOver(_)
             | Cause::ReconnectLeaseOver(_)
             | Cause::Replaced
+            | Cause::SuccessorEnded(_)
             | Cause::AddressReused
             | Cause::Unknown
             | Cause::Committed(_)
@@ -199,7 +213,19 @@ impl Cause {
     /// Whether a lease ended early because a newer client has its addresses. Unlike the mere end
     /// of a lease, this counts on all nodes.
     pub fn is_replacement(&self) -> bool {
-        matches!(self, Cause::Replaced | Cause::AddressReused)
+        matches!(
+            self,
+            Cause::Replaced | Cause::SuccessorEnded(_) | Cause::AddressReused
+        )
+    }
+
+    /// Whether the registration was left over from an earlier connection of a client that has
+    /// reconnected, even if another node reported its end.
+    pub fn is_of_predecessor(&self) -> bool {
+        match self {
+            Cause::Reported(_, Some(cause)) => cause.is_of_predecessor(),
+            _ => matches!(self, Cause::Replaced | Cause::SuccessorEnded(_)),
+        }
     }
 
     /// Who asked for the change over HTTP, if that is known, even if another node took the request.
@@ -222,7 +248,8 @@ impl Cause {
             Cause::Answered => "suspicion-ended",
             Cause::SuspicionLimit => "suspicion-limit",
             Cause::LeaseOver(_) => "node-down",
-            Cause::Replaced => "replaced",
+            Cause::SuccessorEnded(Some(cause)) => cause.name(),
+            Cause::Replaced | Cause::SuccessorEnded(None) => "replaced",
             Cause::AddressReused => "address-reused",
             Cause::Unknown => "unknown-to-its-node",
             Cause::Committed(_) => "committed",
@@ -257,10 +284,13 @@ impl Cause {
         names.into_iter().chain(close_reasons)
     }
 
-    /// The cause at the node where the change happened, if that node reported it.
+    /// What happened to the client: the cause at the node that reported the change, and at the
+    /// client's newest connection.
     pub fn original(&self) -> &Cause {
         match self {
-            Cause::Reported(_, Some(cause)) => cause.original(),
+            Cause::Reported(_, Some(cause)) | Cause::SuccessorEnded(Some(cause)) => {
+                cause.original()
+            }
             _ => self,
         }
     }

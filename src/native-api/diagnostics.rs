@@ -125,6 +125,7 @@ pub(crate) async fn explain(
         instances,
         events,
         answer: explanation.answer,
+        has_problem: explanation.has_problem,
         history_starts_at: explanation.begins,
         generated_at: explanation.now,
         truncated: explanation.is_cut,

@@ -288,7 +288,7 @@ pub(crate) async fn queried_service(
     authorize_service(context, names).await
 }
 
-/// A service that exists, has subscribers, or has left events in a flight recorder.
+/// A service that exists, has subscribers, or has left events or denied registrations at a node.
 pub(crate) async fn known_service(
     context: &Context,
     names: &ServiceReference,

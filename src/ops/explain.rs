@@ -2,26 +2,29 @@
 //! nodes.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
-use roster_auth::{Authorized, Principal};
+use roster_auth::{AuthError, Authorized, Principal};
 use roster_engine::{
-    acl::OperationId,
+    acl::{AccessTarget, OperationId},
     node::{Input, Reply},
     registry::{ServiceView, address},
-    timeline::{ExplainScope, InstanceKey, InstanceState, NodeEvents, Timeline, answer},
+    timeline::{
+        Clue, ExplainScope, InstanceKey, InstanceState, NodeEvents, Timeline, answer, span, time,
+    },
 };
 use roster_model::{
     Address, EventKind, HostKey, HybridTime, Language, Millis, NodeId, Origin, PublicationId,
-    ResourceKind, ServiceKey,
+    ResourceKind, ServiceKey, phrase,
 };
 use roster_wire::{
     peer::{decode_node, encode_service},
-    proto::operator::{ExplainAnswer, ExplainRequest},
+    proto::operator::{DeniedRegistration, ExplainAnswer, ExplainRequest},
     raft::decode,
 };
 
@@ -29,12 +32,15 @@ use crate::{
     Ops, OpsError,
     configs::changes::ConfigChange,
     losses::Departure,
+    names::describe_namesakes,
     recorder::{EventFilter, FoundEvents},
     scatter_gather::{NodeResponses, OtherNodes},
 };
 
 /// Limit for the events of one node, and for the instances in a response.
 pub const MAX_EVENTS: usize = 1_000;
+/// The most users whose denied registrations a summary describes, and the most configs that it names.
+const MAX_CLUES: usize = 5;
 
 /// What to explain. Without a service and an IP, that is all instances and nodes.
 pub struct ExplainQuery {
@@ -58,6 +64,8 @@ pub struct ExplainQuery {
 pub struct ExplainReport {
     /// The summary, in sentences.
     pub answer: Vec<String>,
+    /// Whether a registered instance has a problem, or the last registration was denied.
+    pub has_problem: bool,
     /// The matching instances that are registered now.
     pub instances: BTreeMap<InstanceKey, InstanceState>,
     /// The merged events of all nodes that answered.
@@ -79,9 +87,15 @@ pub struct ExplainReport {
     pub down: Vec<CompactString>,
 }
 
-/// Decodes another node's answer into the id of that node and its events. None if the answer names
-/// no node.
-fn decode_events(answer: ExplainAnswer) -> Option<(NodeId, FoundEvents)> {
+/// What one node has recorded.
+struct NodeRecords {
+    node: NodeId,
+    found: FoundEvents,
+    denied: Vec<DeniedRegistration>,
+}
+
+/// Decodes another node's answer. None if the answer names no node.
+fn decode_events(answer: ExplainAnswer) -> Option<NodeRecords> {
     let node = decode_node(answer.node?);
 
     // Events that this version does not know are left out.
@@ -90,12 +104,16 @@ fn decode_events(answer: ExplainAnswer) -> Option<(NodeId, FoundEvents)> {
         .into_iter()
         .filter_map(|event| decode(&event).ok())
         .collect();
-    let recorded = FoundEvents {
+    let found = FoundEvents {
         events,
         begins: answer.begins,
         is_cut: answer.cut,
     };
-    Some((node, recorded))
+    Some(NodeRecords {
+        node,
+        found,
+        denied: answer.denied,
+    })
 }
 
 /// The events of all nodes that responded.
@@ -105,6 +123,54 @@ struct ClusterEvents {
     begins: Millis,
     /// Whether a node has more events than the limit.
     is_cut: bool,
+    /// One entry for each user, the newest first.
+    denied: Vec<DeniedRegistration>,
+}
+
+/// Sums up the denials of each user, with the address of the last one. Returns the newest
+/// [`MAX_CLUES`] users.
+fn merge_denials(mut denials: Vec<DeniedRegistration>) -> Vec<DeniedRegistration> {
+    denials.sort_by_key(|denial| Reverse(denial.last));
+
+    let mut merged = Vec::<DeniedRegistration>::new();
+    for denial in denials {
+        if let Some(newer) = merged.iter_mut().find(|newer| newer.user == denial.user) {
+            newer.count = newer.count.saturating_add(denial.count);
+        } else if merged.len() < MAX_CLUES {
+            merged.push(denial);
+        }
+    }
+    merged
+}
+
+/// Whether a registration has succeeded since a denial.
+fn is_resolved(
+    denial: &DeniedRegistration,
+    instances: &BTreeMap<InstanceKey, InstanceState>,
+) -> bool {
+    instances
+        .values()
+        .any(|state| state.since.is_some_and(|at| at > denial.last))
+}
+
+/// Says who could not register an instance of `service`, and which permission is missing.
+fn describe_denial(
+    language: Language,
+    service: &ServiceKey,
+    denial: &DeniedRegistration,
+) -> String {
+    let DeniedRegistration { from, count, .. } = denial;
+    let name = &service.name;
+    let at = time(denial.last);
+    let resource = AccessTarget::Services(service.into());
+    let why = match &denial.user {
+        Some(user) => phrase!(language, "write-permission-missing", user, resource),
+        None => phrase!(language, "credentials-invalid", resource),
+    };
+    language.join(&[
+        phrase!(language, "registration-denied", name, from, at, count),
+        why,
+    ])
 }
 
 impl Ops {
@@ -156,19 +222,24 @@ impl Ops {
             let config_changes;
             if filter.service.is_some() || filter.ip.is_some() {
                 timeline.drop_leading_node_events();
-                config_changes = self.changes_before_departures(principal, &timeline).await;
                 let leased = self.still_leased(&timeline);
                 instances = self
                     .registered_instances(principal, &filter, &leased, clock_lead)
                     .await?;
+                let clues;
+                (config_changes, clues) = self
+                    .changes_before_departures(principal, &timeline, &instances)
+                    .await;
                 let scope = ExplainScope {
                     service: filter.service,
                     ip: filter.ip.map(Into::into),
                     port: filter.port,
                     is_filtered: hides_services,
                     begins,
+                    clues,
                 };
-                summary = answer(&scope, &timeline, &instances);
+                summary =
+                    self.summarize(principal, scope, &timeline, &instances, &events.denied)?;
             } else {
                 let since = now.saturating_sub(query.within);
                 let namespace = filter.namespace.as_deref();
@@ -179,8 +250,13 @@ impl Ops {
                 is_cut |= has_more;
             }
 
+            let is_denied = events
+                .denied
+                .iter()
+                .any(|denial| !is_resolved(denial, &instances));
             Ok(ExplainReport {
                 answer: summary,
+                has_problem: is_denied || instances.values().any(InstanceState::has_problem),
                 instances,
                 timeline,
                 begins,
@@ -194,8 +270,54 @@ impl Ops {
         })
     }
 
-    /// Whether any node has recorded an event of a service, or the end of its instance at
-    /// `address`, in the last `within` milliseconds. False if this node's flight recorder is off.
+    /// Puts the state of the instances and the denied registrations into sentences. For a service
+    /// without instances, it adds where the provider may be.
+    fn summarize(
+        &self,
+        principal: &Principal,
+        mut scope: ExplainScope,
+        timeline: &Timeline,
+        instances: &BTreeMap<InstanceKey, InstanceState>,
+        denials: &[DeniedRegistration],
+    ) -> Result<Vec<String>, OpsError> {
+        let language = timeline.language;
+        let Some(service) = &scope.service else {
+            return Ok(answer(&scope, timeline, instances));
+        };
+
+        let mut resolved = Vec::new();
+        for denial in denials {
+            let text = describe_denial(language, service, denial);
+            if is_resolved(denial, instances) {
+                resolved.push(text);
+            } else {
+                scope.clues.push(Clue {
+                    at: denial.last,
+                    text,
+                });
+            }
+        }
+        let mut summary = answer(&scope, timeline, instances);
+
+        if instances.is_empty() && scope.ip.is_none() {
+            let views = self.unfiltered_views()?;
+            summary.extend(describe_namesakes(language, service, views, |other| {
+                principal.may_read(other)
+            }));
+
+            // Without any evidence, the first text only says that there is no instance.
+            if scope.clues.is_empty() && timeline.ends().is_empty() {
+                summary.insert(1, phrase!(language, "provider-down-or-misplaced"));
+                summary = vec![language.join(&summary)];
+            }
+        }
+
+        summary.extend(resolved);
+        Ok(summary)
+    }
+
+    /// Whether any node has recorded an event or a denied registration of a service, or the end of
+    /// its instance at `address`, in the last `within` milliseconds. False if this node's flight recorder is off.
     pub async fn has_events(
         &self,
         principal: &Principal,
@@ -219,8 +341,18 @@ impl Ops {
             .gather_events(&self.other_nodes(), principal, &filter)
             .await?;
 
+        if address.is_none()
+            && responses
+                .iter()
+                .any(|(_, records)| !records.denied.is_empty())
+        {
+            return Ok(true);
+        }
+
         // The events of nodes pass each filter.
-        let mut events = responses.iter().flat_map(|(_, (_, found))| &found.events);
+        let mut events = responses
+            .iter()
+            .flat_map(|(_, records)| &records.found.events);
         Ok(events.any(|event| match address {
             Some(_) => matches!(event.kind, EventKind::Ended { .. }),
             None => event.service.is_some(),
@@ -255,7 +387,7 @@ impl Ops {
 
         Ok(responses
             .iter()
-            .flat_map(|(_, (_, found))| &found.events)
+            .flat_map(|(_, records)| &records.found.events)
             .filter(|event| matches!(event.kind, EventKind::Ended { .. }))
             .filter_map(|event| event.service.as_deref())
             .any(|service| {
@@ -265,26 +397,59 @@ impl Ops {
             }))
     }
 
-    /// The changes of configs that the instances in a timeline got shortly before they departed.
+    /// The changes of configs that the instances in a timeline got shortly before they departed,
+    /// and a clue for each change whose instances have not recovered.
     async fn changes_before_departures(
         &self,
         principal: &Principal,
         timeline: &Timeline,
-    ) -> Vec<ConfigChange> {
+        present: &BTreeMap<InstanceKey, InstanceState>,
+    ) -> (Vec<ConfigChange>, Vec<Clue>) {
         let mut departures = Vec::new();
+        let mut unrecovered = BTreeMap::new();
         for moment in &timeline.moments {
-            departures.extend(Departure::new(
-                moment.at,
-                moment.clock(),
-                moment.address.as_ref(),
-                &moment.kind,
-            ));
+            let address = moment.address.as_ref();
+            if let Some(departure) =
+                Departure::new(moment.at, moment.clock(), address, &moment.kind)
+                && let Some(service) = &moment.service
+            {
+                let instance = (service.clone(), departure.address.clone());
+                if present.get(&instance).is_none_or(|state| !state.healthy) {
+                    unrecovered.insert(instance, departure.clone());
+                }
+                departures.push(departure);
+            }
         }
 
         let times = departures.iter().map(|departure| departure.wall).collect();
         let evidence = self.configs().change_evidence(principal, times).await;
+
+        // Each clue is about the last instance that departed after its change.
+        let mut unrecovered = Vec::from_iter(unrecovered.into_values());
+        unrecovered.sort_by_key(|departure| Reverse(departure.wall));
+        let language = timeline.language;
+        let mut clues = BTreeMap::new();
+        for departure in &unrecovered {
+            for suspect in evidence.suspects(std::iter::once(departure)) {
+                if clues.len() == MAX_CLUES {
+                    break;
+                }
+                clues.entry(suspect.change.revision).or_insert_with(|| {
+                    let change = suspect.change.describe(language);
+                    let address = departure.address.host_port();
+                    let delay = span(language, suspect.delay);
+                    let text = phrase!(language, "departed-after-config", change, address, delay);
+                    Clue {
+                        at: departure.wall,
+                        text,
+                    }
+                });
+            }
+        }
+
         let suspects = evidence.suspects(departures.iter());
-        suspects.into_iter().map(|suspect| suspect.change).collect()
+        let changes = suspects.into_iter().map(|suspect| suspect.change).collect();
+        (changes, clues.into_values().rev().collect())
     }
 
     /// Reads the matching events from the flight recorders of all nodes, including this one.
@@ -293,7 +458,7 @@ impl Ops {
         others: &OtherNodes,
         principal: &Principal,
         filter: &EventFilter,
-    ) -> Result<NodeResponses<(NodeId, FoundEvents)>, OpsError> {
+    ) -> Result<NodeResponses<NodeRecords>, OpsError> {
         let request = ExplainRequest {
             namespace: filter.namespace.clone(),
             service: filter.service.as_ref().map(encode_service),
@@ -309,7 +474,12 @@ impl Ops {
         let (own, mut responses) = tokio::join!(local, others.gather_with(request, decode_events));
 
         let cluster = self.cluster();
-        responses.push((cluster.address.clone(), (cluster.this.node, own?)));
+        let records = NodeRecords {
+            node: cluster.this.node,
+            found: own?,
+            denied: self.local_denials(filter),
+        };
+        responses.push((cluster.address.clone(), records));
         Ok(responses)
     }
 
@@ -317,14 +487,21 @@ impl Ops {
     /// may not read.
     fn merge_events(
         &self,
-        responses: NodeResponses<(NodeId, FoundEvents)>,
+        responses: NodeResponses<NodeRecords>,
         principal: &Principal,
         filter: &EventFilter,
     ) -> ClusterEvents {
         let mut begins = filter.since;
         let mut is_cut = false;
         let mut sources = Vec::new();
-        for (address, (node, recorded)) in responses {
+        let mut denials = Vec::new();
+        for (address, records) in responses {
+            let NodeRecords {
+                node,
+                found: recorded,
+                denied,
+            } = records;
+            denials.extend(denied);
             // The timeline is complete only from the time at which all nodes have events.
             begins = begins.max(recorded.begins);
             is_cut |= recorded.is_cut;
@@ -359,7 +536,37 @@ impl Ops {
             timeline,
             begins,
             is_cut,
+            denied: merge_denials(denials),
         }
+    }
+
+    /// The registrations for the filter's service that this node has denied. Empty if the filter
+    /// names no service, because only a named service has been authorized.
+    pub(crate) fn local_denials(&self, filter: &EventFilter) -> Vec<DeniedRegistration> {
+        let Some(service) = &filter.service else {
+            return Vec::new();
+        };
+        let runtime = self.connections.runtime();
+        let within = runtime.time().saturating_sub(filter.since);
+        let since = runtime.clock().now().wall.saturating_sub(within);
+
+        let mut denials = Vec::new();
+        for refusal in self.authorizer.denied_registrations(service) {
+            let from = refusal.from.to_string();
+            if refusal.last >= since && filter.ip.as_ref().is_none_or(|ip| *ip == from) {
+                let user = match &refusal.why {
+                    AuthError::Denied(account) => Some(account.label().into()),
+                    _ => None,
+                };
+                denials.push(DeniedRegistration {
+                    from,
+                    user,
+                    count: refusal.count,
+                    last: refusal.last,
+                });
+            }
+        }
+        merge_denials(denials)
     }
 
     /// Reads the matching events from this node's flight recorder. Fails if that is off.

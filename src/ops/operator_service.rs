@@ -176,11 +176,13 @@ impl Operator for OperatorService {
             limit: request.most.min(MAX_EVENTS as u64) as usize,
         };
 
+        let denied = self.0.local_denials(&filter);
         let recorded = self.0.local_events(filter).await.map_err(unavailable)?;
         Ok(Response::new(proto::ExplainAnswer {
             events: recorded.events.iter().map(encode).collect(),
             begins: recorded.begins,
             cut: recorded.is_cut,
+            denied,
             node: Some(encode_node(self.0.cluster().this.node)),
         }))
     }

@@ -144,8 +144,11 @@ fn finding_kinds(_: &mut SchemaGenerator) -> Schema {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExplainResponse {
-    /// The state of the instances and its cause, as sentences.
+    /// The state of the instances and its cause, as sentences. The newest problem comes first.
     pub answer: Vec<String>,
+    /// Whether a registered instance has a problem, or the last registration was denied.
+    #[serde(default)]
+    pub has_problem: bool,
     /// The matching instances that are registered now.
     pub instances: Vec<RegisteredInstance>,
     /// The events, the oldest first.

@@ -29,7 +29,10 @@ async fn doctor_names_what_is_wrong_and_what_to_do() {
     let findings = wait_until_all_find_the_unhealthy_service(&cluster).await;
     assert_eq!(findings.len(), 2, "{findings:?}");
 
-    let finding = &findings[1];
+    let finding = findings
+        .iter()
+        .find(|finding| finding["kind"] == "not-registered");
+    let finding = finding.expect("the consumer is reported");
     let problem =
         "subscribe to orders in group DEFAULT_GROUP of namespace public, but nobody registers it";
     assert!(text(finding, "message").ends_with(problem), "{finding}");

@@ -72,6 +72,8 @@ pub struct Oracle {
 
 #[derive(Clone, Debug)]
 pub struct Connection {
+    /// Connections are numbered in the order in which they were opened.
+    pub number: usize,
     pub client: usize,
     pub host: usize,
     pub owner: Incarnation,
@@ -154,6 +156,7 @@ impl Oracle {
         self.connections.insert(
             id,
             Connection {
+                number: self.connections.len(),
                 client,
                 host,
                 owner,

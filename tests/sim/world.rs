@@ -20,7 +20,7 @@ use crate::{
     oracle::Oracle,
     origins::Origins,
     plan::{Deed, Plan},
-    properties::{self, Properties},
+    properties::{self, ClientActions, Properties},
     service_number,
 };
 
@@ -37,6 +37,7 @@ pub struct World {
     pub network: Network,
     pub clients: Vec<Client>,
     pub oracle: Oracle,
+    pub actions: ClientActions,
     pub properties: Properties,
     pub databases: Databases,
     pub origins: Option<Origins>,
@@ -101,6 +102,7 @@ impl World {
                 .map(|(number, kind)| Client::new(plan.seed, number, *kind))
                 .collect(),
             oracle: Oracle::new(hosts, plan.voters),
+            actions: ClientActions::default(),
             properties: Properties::default(),
             databases: Databases::new(plan),
             origins: plan.origins.map(|how| Origins::new(plan, how)),
@@ -266,6 +268,7 @@ impl World {
         if self.trace.is_some() {
             self.note(|| format!("host {host} < {input:?}"));
         }
+        self.actions.observe(&input);
         if self.bug.is_some_and(|bug| bug.withholds(&input)) {
             return Some(Ok(Reply::Done));
         }

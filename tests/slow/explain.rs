@@ -13,7 +13,7 @@ use tokio::{
 use crate::{
     non_voters::{start_non_voter, wait_for_role},
     support::{
-        Cluster, DEADLINE, FakeSdk, Node, NodeProcess, Ports, TIMEOUT_FACTOR, all_show, until,
+        Cluster, DEADLINE, FakeSdk, Node, NodeProcess, Ports, TIMEOUT_FACTOR, all_show, call, until,
     },
 };
 
@@ -21,9 +21,16 @@ const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 /// The SDK whose instances stay for the shortest time after their node is down.
 const GO: &str = "Nacos-Go-Client:v2.3.5";
 
-/// Registers an instance through a relay. When its task is aborted, the socket closes without a
-/// word, as if the client was killed.
+/// Registers an instance with [`killable_client`].
 pub async fn provider(node: &NodeProcess, service: &str) -> (FakeSdk, JoinHandle<()>) {
+    let (client, relay) = killable_client(node).await;
+    client.register(service, 80).await;
+    (client, relay)
+}
+
+/// Connects through a relay. When its task is aborted, the socket closes without a word, as if the
+/// client was killed.
+pub async fn killable_client(node: &NodeProcess) -> (FakeSdk, JoinHandle<()>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let port = listener.local_addr().expect("an address").port();
     let mut to_node = TcpStream::connect(("127.0.0.1", node.launch.port + GRPC_OFFSET))
@@ -36,7 +43,6 @@ pub async fn provider(node: &NodeProcess, service: &str) -> (FakeSdk, JoinHandle
     let client = FakeSdk::connect(port - GRPC_OFFSET, JAVA)
         .await
         .expect("connects");
-    client.register(service, 80).await;
     (client, relay)
 }
 
@@ -123,6 +129,42 @@ async fn each_node_names_the_cause_of_an_incident() {
     // The others know why, also when the node of the client is gone.
     cluster.nodes[0].kill();
     check_killed_provider_is_blamed(&cluster.all()[1..]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_provider_that_is_killed_after_its_node_restarted_has_crashed_for_all_nodes() {
+    let mut cluster = Cluster::start_with(&["--node-down-lease", "java=240s"]).await;
+    let _former = provider(&cluster.nodes[0], "killed").await;
+    all_show(&cluster.all(), "killed", &Ports::from([80]), DEADLINE).await;
+    cluster.nodes[0].kill();
+    cluster.nodes[0].start_again();
+    cluster.wait_until_whole().await;
+
+    // The provider reconnects, and dies while its earlier registration has a lease.
+    let (client, relay) = provider(&cluster.nodes[1], "killed").await;
+    client.register("barrier", 80).await;
+    all_show(&cluster.all(), "barrier", &Ports::from([80]), DEADLINE).await;
+    // A client that was silent before its connection broke would get a lease.
+    client.deregister("barrier", 80).await;
+    relay.abort();
+
+    check_killed_provider_is_blamed(&cluster.all()).await;
+    for node in &cluster.nodes {
+        let (_, page) = until("the page is shown", DEADLINE, async || {
+            call(&node.address, "GET", "/console/service?service=killed", "")
+                .await
+                .ok()
+        })
+        .await;
+        assert!(page.contains("killed or crashed"), "{page}");
+        assert!(!page.contains("idle\">Deregistered"), "{page}");
+
+        let listing = node
+            .get("/roster/v1/services/instances?service=killed")
+            .await;
+        let why = listing["lost"][0]["message"].as_str().expect("a cause");
+        assert!(why.contains("killed or crashed"), "{listing}");
+    }
 }
 
 /// Registers an instance over HTTP that expires after 5 s.

@@ -25,6 +25,7 @@ mod credentials;
 mod cut_off_node;
 mod damaged_data;
 mod debug_log;
+mod diagnoses;
 mod drain;
 mod encryption;
 mod evacuation;

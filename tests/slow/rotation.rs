@@ -12,7 +12,7 @@ pub const ADMIN_LOGIN: &str = "nacos:long-enough";
 const JAVA: &str = "Nacos-Java-Client:v2.5.1";
 
 /// Runs a command as the admin.
-fn run(node: &Node, words: &str) -> Result<String, String> {
+pub fn run(node: &Node, words: &str) -> Result<String, String> {
     run_command(
         roster()
             .args(words.split(' '))
@@ -28,13 +28,13 @@ fn run_json(node: &Node, words: &str) -> Value {
 }
 
 /// Runs a command that generates a password, and returns that.
-fn new_password(node: &Node, words: &str) -> String {
+pub fn new_password(node: &Node, words: &str) -> String {
     let answer = run_json(node, words);
     answer["password"].as_str().expect("a password").to_owned()
 }
 
 /// A token, or `None` if the node refuses the login or does not answer.
-async fn try_login(node: &Node, user: &str, password: &str) -> Option<String> {
+pub async fn try_login(node: &Node, user: &str, password: &str) -> Option<String> {
     let target = format!("/nacos/v1/auth/users/login?username={user}&password={password}");
     let (_, body) = call(&node.address, "POST", &target, "").await.ok()?;
     let login: Value = serde_json::from_str(&body).ok()?;

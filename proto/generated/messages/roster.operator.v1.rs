@@ -201,7 +201,7 @@ pub struct ExplainRequest {
     #[prost(string, optional, tag = "6")]
     pub namespace: ::core::option::Option<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExplainAnswer {
     /// Each is an `Event` in MessagePack, the oldest first.
     #[prost(bytes = "bytes", repeated, tag = "1")]
@@ -214,6 +214,23 @@ pub struct ExplainAnswer {
     pub cut: bool,
     #[prost(message, optional, tag = "4")]
     pub node: ::core::option::Option<super::super::peer::v1::Node>,
+    /// Empty unless the request names a service.
+    #[prost(message, repeated, tag = "5")]
+    pub denied: ::prost::alloc::vec::Vec<DeniedRegistration>,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeniedRegistration {
+    /// The IP address of the client.
+    #[prost(string, tag = "1")]
+    pub from: ::prost::alloc::string::String,
+    /// The user without the permission. Absent if the client had no valid credentials.
+    #[prost(string, optional, tag = "2")]
+    pub user: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+    /// The wall clock time of the last attempt, in milliseconds since 1970.
+    #[prost(uint64, tag = "4")]
+    pub last: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainRequest {

@@ -145,7 +145,12 @@ impl ApiError {
         }
         if let Some(suggestion) = self.detail(SUGGESTION) {
             message.truncate(message.trim_end_matches('.').len());
-            message = phrase!(language, "with-suggestion", message, suggestion);
+            // A service exists only while it has a provider, so its name may well be right.
+            message = if self.code == ErrorCode::ServiceNotFound {
+                phrase!(language, "with-service-suggestion", message, suggestion)
+            } else {
+                phrase!(language, "with-suggestion", message, suggestion)
+            };
         }
 
         // `MESSAGE` and `KNOWN` are only parts of the message, so programs do not get them.

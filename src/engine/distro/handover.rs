@@ -171,7 +171,7 @@ impl Distro {
 
     /// The newest client that published one of the instances of `ended` after it. It must have
     /// equal attributes, which suggest that it is the same program.
-    pub(super) fn find_successor(
+    pub(crate) fn find_successor(
         service: ServiceNo,
         ended: &Publisher,
         registry: &Registry,
@@ -227,19 +227,21 @@ impl Distro {
     /// now removed or overwritten the same addresses (`ended`). Otherwise the old instances would
     /// reappear. Returns the publications that the caller must remove from the registry.
     ///
-    /// Their tombstones name the client as the successor, and are scheduled for all members.
+    /// Their tombstones have `cause`, name the client as the successor, and are scheduled for all
+    /// members.
     pub(crate) fn end_replaced(
         &mut self,
         now: Tick,
         service: ServiceNo,
         ended: &Publisher,
+        cause: &Cause,
         registry: &Registry,
         members: &mut Members,
     ) -> Vec<PublicationId> {
         let mut replaced = Vec::new();
         for number in self.predecessors(service, ended, registry, members) {
             let tombstone = Tombstone {
-                cause: Some(Cause::Replaced),
+                cause: Some(cause.clone()),
                 successor: Some(ended.client.id.clone()),
             };
             members.schedule_sync(now, number);

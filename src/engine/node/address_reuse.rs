@@ -135,6 +135,13 @@ impl Node {
     /// Passes a new lease on to the rules that may cut it short: site failover, and the reuse of
     /// its address. `cause` is that with which the lease would end.
     pub(super) fn lease_began(&mut self, now: Tick, (service, client): Location, cause: &Cause) {
+        // A connection that has outlasted its successor by so long was alive, and has its own end.
+        if let Some((Some(ended_at), _)) = self.successor_ends.get(&(service, client))
+            && now.since(*ended_at) > UNNOTICED_MILLIS
+        {
+            self.successor_ends.remove(&(service, client));
+        }
+
         let mut earliest_death = now;
         if let Cause::ReconnectLeaseOver(reason) = *cause {
             self.registry.note_held(now, (service, client), reason);

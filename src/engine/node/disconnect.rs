@@ -181,7 +181,8 @@ impl Node {
                 content: Published::One(instance),
             },
         };
-        self.end_predecessors(now, service, &publisher);
+        let cause = Cause::after_successor(&Cause::Client);
+        self.end_predecessors(now, service, &publisher, &cause);
     }
 
     /// Gives the leases that have just begun to [`Self::lease_began`] and the flight recorder.

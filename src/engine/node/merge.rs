@@ -34,7 +34,7 @@ impl Node {
                 let was_owner = owner == Some(self.cluster().this);
 
                 // A client's new node ends its old publication, so that removal is not the owner's.
-                let is_replaced = state.ended == Some(Cause::Replaced);
+                let is_replaced = state.ended.as_ref().is_some_and(Cause::is_of_predecessor);
 
                 self.apply_replica(now, state);
                 self.send_state(now.tick, &state.id, |member| {

@@ -208,6 +208,9 @@ pub struct Node {
     holds: BTreeMap<ClientNo, ClientHold>,
     /// When local clients registered again what they had published over a lost connection.
     reconnected: BTreeMap<ClientNo, Tick>,
+    /// The publications that have outlived their successors, each with the cause to record when it
+    /// is removed too. If its node was reachable then, so that it may be alive, the time is kept.
+    successor_ends: BTreeMap<(ServiceNo, ClientNo), (Option<Tick>, Cause)>,
     proxy_outages: ProxyOutages,
     cluster_version: ClusterVersion,
     /// While a forwarded write is applied: the time at which the first node received it. Its
@@ -276,6 +279,7 @@ impl Node {
             evacuator: Evacuator::default(),
             holds: BTreeMap::new(),
             reconnected: BTreeMap::new(),
+            successor_ends: BTreeMap::new(),
             proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,
             forwarded_write_time: None,
@@ -673,7 +677,7 @@ impl Node {
         }
         // A change that a heartbeat caused does not count as a write of the client.
         let by_client = is_local && cause != Cause::Heard;
-        self.hand_over_ended_publications(now, changes.ended, by_client);
+        self.hand_over_ended_publications(now, changes.ended, &cause, by_client);
 
         self.trace_push_events(now);
     }

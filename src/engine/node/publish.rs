@@ -194,7 +194,7 @@ impl Node {
         // SDKs deregister a part of a batch by registering the rest. The whole batch may still be
         // held from their last connection.
         if is_batch && let Some(publisher) = self.registry.publisher(service_no, client_no) {
-            self.end_predecessors(now, service_no, &publisher);
+            self.end_predecessors(now, service_no, &publisher, &Cause::Replaced);
         }
 
         // The events of the registry cannot start or stop the heartbeat timer: a registration with

@@ -5,6 +5,7 @@ use roster_model::{
 };
 
 use crate::{
+    distro::Distro,
     node::Node,
     registry::{ClientNo, Publisher, Requested, ServiceNo, SharedPublisher},
 };
@@ -95,6 +96,10 @@ impl Node {
         if self.loading.is_some() {
             Cause::Loaded
         } else if state.publication.is_none() {
+            // A removal names its successor for as long as that exists.
+            if state.ended == Some(Cause::Replaced) && state.successor.is_none() {
+                return Cause::SuccessorEnded(None);
+            }
             Cause::Reported(owner, state.ended.clone().map(Box::new))
         } else if owner == self.cluster().this.node {
             // A publication of this node's previous incarnation is not a new event.
@@ -154,12 +159,63 @@ impl Node {
             return;
         };
         let service = self.registry.find(&id.service);
+        let cause = service
+            .and_then(|service| self.successor_end((service, client), &cause))
+            .unwrap_or(cause);
         self.change(now, cause, |registry| {
             if let Some(service) = service {
                 registry.deregister(service, client);
             }
             registry.disconnect_idle(client);
         });
+    }
+
+    /// The cause to record instead of `cause`, if that only says that a leftover publication was
+    /// cleaned up, and this node has seen how its successor ended.
+    fn successor_end(
+        &self,
+        (service, client): (ServiceNo, ClientNo),
+        cause: &Cause,
+    ) -> Option<Cause> {
+        let (_, noted) = self.successor_ends.get(&(service, client))?;
+        let is_cleanup = match cause.original() {
+            Cause::Replaced | Cause::SuccessorEnded(None) => true,
+            original => original.is_lease_over() && !cause.is_of_predecessor(),
+        };
+        let publisher = self.registry.publisher(service, client)?;
+        let is_back = Distro::find_successor(service, &publisher, &self.registry).is_some();
+        (is_cleanup && !is_back).then(|| noted.clone())
+    }
+
+    /// Remembers `cause` for the older publications of the program that published `removed`. They
+    /// may stay until their leases expire, but that is not why the instances are gone.
+    fn note_successor_end(
+        &mut self,
+        now: Tick,
+        service: ServiceNo,
+        removed: &Publisher,
+        cause: &Cause,
+    ) {
+        let client = &removed.client;
+        for other in self
+            .registry
+            .overlapping(service, &client.id, removed.instances())
+        {
+            if other.client.attributes() == client.attributes() && other.order() < removed.order() {
+                let id = PublicationId {
+                    client: other.client.id.clone(),
+                    service: self.registry.service(service).key.clone(),
+                };
+                let is_reachable = self
+                    .distro
+                    .owner(&id)
+                    .is_some_and(|owner| !self.members.is_out_of_contact(owner));
+                self.successor_ends.insert(
+                    (service, other.client.number),
+                    (is_reachable.then_some(now), cause.clone()),
+                );
+            }
+        }
     }
 
     /// Applies the rules for moving clients to the publications that the last change removed or
@@ -169,9 +225,23 @@ impl Node {
         &mut self,
         now: Now,
         publishers: Vec<(ServiceNo, SharedPublisher)>,
+        cause: &Cause,
         by_client: bool,
     ) {
         for (service, ended) in publishers {
+            let current = self.registry.publisher(service, ended.client.number);
+            // A lease or a suspicion overwrites a publication too, but is no sign of life.
+            let published = current.as_ref().map(|own| own.publication.published);
+            if published != Some(ended.publication.published) {
+                self.successor_ends.remove(&(service, ended.client.number));
+            }
+
+            let mut predecessor_cause = Cause::Replaced;
+            if current.is_none() {
+                predecessor_cause = Cause::after_successor(cause);
+                self.note_successor_end(now.tick, service, &ended, &predecessor_cause);
+            }
+
             self.address_reuse.forget(service, &ended, &self.registry);
             self.distro.name_successor(
                 now.tick,
@@ -181,7 +251,7 @@ impl Node {
                 &mut self.members,
             );
             if by_client {
-                self.end_predecessors(now, service, &ended);
+                self.end_predecessors(now, service, &ended, &predecessor_cause);
             }
         }
     }
@@ -189,12 +259,22 @@ impl Node {
     /// Removes the ownerless publications that share an address with `ended`, and that its client
     /// made over earlier connections. Otherwise their instances would reappear in lists. The
     /// removals are also scheduled for all members.
-    pub(super) fn end_predecessors(&mut self, now: Now, service: ServiceNo, ended: &Publisher) {
-        for id in
-            self.distro
-                .end_replaced(now.tick, service, ended, &self.registry, &mut self.members)
-        {
-            self.remove_replica(now, &id, Cause::Replaced);
+    pub(super) fn end_predecessors(
+        &mut self,
+        now: Now,
+        service: ServiceNo,
+        ended: &Publisher,
+        cause: &Cause,
+    ) {
+        for id in self.distro.end_replaced(
+            now.tick,
+            service,
+            ended,
+            cause,
+            &self.registry,
+            &mut self.members,
+        ) {
+            self.remove_replica(now, &id, cause.clone());
         }
     }
 

@@ -29,6 +29,17 @@ pub struct ExplainScope {
     pub is_filtered: bool,
     /// From which time on the nodes have events.
     pub begins: Millis,
+    /// Causes that the timeline does not have.
+    pub clues: Vec<Clue>,
+}
+
+/// A reason why instances get no traffic, such as a denied registration.
+#[derive(Clone, Debug)]
+pub struct Clue {
+    /// When it last had an effect, in milliseconds since 1970.
+    pub at: Millis,
+    /// The reason, in sentences.
+    pub text: String,
 }
 
 /// An instance as it is registered now.
@@ -59,31 +70,41 @@ pub struct InstanceState {
     pub standby_site: Option<CompactString>,
 }
 
-/// The summary of `roster explain`: one text for each instance, with its state and the reason,
-/// missing instances first. Instances beyond the first 20 are only counted. `present` has the
-/// registered instances. `asked` filters nothing: it only words the answer if there is no instance
-/// at all.
+impl InstanceState {
+    /// Whether it gets no traffic, or its client may be gone.
+    pub fn has_problem(&self) -> bool {
+        self.is_suspected || !matches!(InstanceCondition::of(self), InstanceCondition::Healthy)
+    }
+}
+
+/// The summary of `roster explain`: the clues, and one text for each instance, with its state and
+/// the reason. The newest problem comes first, and healthy instances come last. Texts beyond the
+/// first 20 are only counted. `present` has the registered instances. `asked` filters nothing.
 pub fn answer(
     asked: &ExplainScope,
     timeline: &Timeline,
     present: &BTreeMap<InstanceKey, InstanceState>,
 ) -> Vec<String> {
     let language = timeline.language;
-    let mut missing: Vec<_> = timeline
-        .ends()
-        .iter()
-        .filter(|(place, _)| !present.contains_key(place))
-        .collect();
-    missing.sort_by_key(|(_, end)| std::cmp::Reverse(end.at));
 
-    let mut texts = Vec::new();
-    for (place, end) in missing {
-        texts.push(describe_missing(timeline, place, end));
+    // Each text has the time at which its problem began. The sort is stable, so a clue stays ahead
+    // of the instance that it explains.
+    let mut entries = Vec::new();
+    for clue in &asked.clues {
+        entries.push((Some(clue.at), clue.text.clone()));
+    }
+    for (place, end) in timeline.ends() {
+        if !present.contains_key(place) {
+            entries.push((Some(end.at), describe_missing(timeline, place, end)));
+        }
     }
     for (place, shown) in present {
-        texts.push(describe_present(timeline, place, shown));
+        let since = problem_start(timeline, place, shown);
+        entries.push((since, describe_present(timeline, place, shown)));
     }
+    entries.sort_by_key(|(since, _)| std::cmp::Reverse(*since));
 
+    let mut texts = Vec::from_iter(entries.into_iter().map(|(_, text)| text));
     if texts.len() > DESCRIBED {
         let more = texts.len() - DESCRIBED;
         texts.truncate(DESCRIBED);
@@ -93,6 +114,29 @@ pub fn answer(
         texts.push(unknown(language, asked));
     }
     texts
+}
+
+/// Since when a registered instance has had a problem, or 0 if that is unknown. `None` if it has
+/// none.
+fn problem_start(
+    timeline: &Timeline,
+    place: &InstanceKey,
+    shown: &InstanceState,
+) -> Option<Millis> {
+    if !shown.has_problem() {
+        return None;
+    }
+    if let Some(maintenance) = &shown.maintenance {
+        return Some(maintenance.at.millis());
+    }
+
+    let event = match InstanceCondition::of(shown) {
+        // It is suspected, but suspicion may not make it unhealthy. No event says since when.
+        InstanceCondition::Healthy => return Some(Millis::MAX),
+        condition => condition.last_cause(timeline, place),
+    };
+    // An instance that was registered in this state has no event of its own.
+    Some(event.map(TimelineEvent::clock).or(shown.since).unwrap_or(0))
 }
 
 /// Says since when an instance is missing, and why.
@@ -186,18 +230,16 @@ fn describe_state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceStat
     }
 
     let condition = InstanceCondition::of(shown);
-    let (service, address) = place;
-    let explanation = timeline.moments.iter().rfind(|moment| {
-        moment.address.as_ref() == Some(address)
-            && moment.service.as_ref() == Some(service)
-            && condition.is_explained_by(&moment.kind)
-    });
+    let explanation = condition.last_cause(timeline, place);
 
     let state = match condition {
         InstanceCondition::Disabled => phrase!(language, "state-disabled", name),
         InstanceCondition::Unhealthy => phrase!(language, "state-unhealthy", name),
         InstanceCondition::Leased => phrase!(language, "state-leased", name),
         InstanceCondition::WithoutWeight => phrase!(language, "state-zero-weight", name),
+        InstanceCondition::Healthy if shown.is_suspected => {
+            return phrase!(language, "state-unresponsive", name);
+        }
         InstanceCondition::Healthy if shown.not_checked => {
             return phrase!(language, "state-not-checked", name);
         }
@@ -243,6 +285,19 @@ impl InstanceCondition {
         } else {
             Self::Healthy
         }
+    }
+
+    /// The last event that can have brought an instance into this condition.
+    fn last_cause<'a>(
+        self,
+        timeline: &'a Timeline,
+        (service, address): &InstanceKey,
+    ) -> Option<&'a TimelineEvent> {
+        timeline.moments.iter().rfind(|moment| {
+            moment.address.as_ref() == Some(address)
+                && moment.service.as_ref() == Some(service)
+                && self.is_explained_by(&moment.kind)
+        })
     }
 
     /// Whether an event can have brought an instance into this condition.

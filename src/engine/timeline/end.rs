@@ -53,6 +53,8 @@ struct RegistrationReplay {
     /// A node that lags behind may record these registrations again later.
     ended_registrations: BTreeMap<(InstanceKey, ClientId), EndedRegistration>,
     instance_ends: BTreeMap<InstanceKey, InstanceEnd>,
+    /// When the registration was made whose end `instance_ends` has.
+    explained_by: BTreeMap<InstanceKey, HybridTime>,
 }
 
 impl Timeline {
@@ -113,7 +115,7 @@ impl RegistrationReplay {
         // Lists show only the newest registration of an address. So the event hides or reveals the
         // newest one of the other clients. This client's is put back below, unless it has ended.
         let registrations = self.current.entry(instance.clone()).or_default();
-        registrations.remove(client);
+        let was_registered = registrations.remove(client).is_some();
         moment.other = registrations
             .iter()
             .max_by_key(|(_, registration)| registration.published)
@@ -122,7 +124,7 @@ impl RegistrationReplay {
         let at = moment.clock();
         if let EventKind::Ended { cause, .. } = &moment.kind {
             // Only the client's own node knows for certain that the registration is over.
-            let is_final = !cause.original().is_replicated();
+            let is_final = !cause.original().is_replicated() && !cause.is_of_predecessor();
             let ended = EndedRegistration {
                 published,
                 is_final,
@@ -131,13 +133,30 @@ impl RegistrationReplay {
             let latest = self.ended_registrations.entry(key).or_default();
             *latest = ended.max(*latest);
 
-            if registrations.is_empty() {
+            // A node that missed the end of the newest registration must not hide its cause.
+            let is_cleanup = match cause.original() {
+                Cause::Replaced | Cause::SuccessorEnded(None) => true,
+                original => original.is_lease_over() && !was_registered,
+            };
+            let is_explained = self
+                .explained_by
+                .get(&instance)
+                .is_some_and(|newest| *newest > published);
+            if registrations.is_empty() && !(is_cleanup && is_explained) {
+                let explained = if cause.is_of_predecessor() && !is_cleanup {
+                    // The cause is that of a newer registration.
+                    published.next()
+                } else {
+                    published
+                };
+                self.explained_by.insert(instance.clone(), explained);
                 let why = InstanceEndReason::Ended(cause.clone());
                 self.instance_ends.insert(instance, InstanceEnd { at, why });
             }
         } else {
             let home = moment.home.clone();
             registrations.insert(client.clone(), Registration { published, home });
+            self.explained_by.remove(&instance);
             // A placeholder, in case the instance is missing now and no later event says why.
             let why = InstanceEndReason::Unknown;
             self.instance_ends.insert(instance, InstanceEnd { at, why });

@@ -17,7 +17,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 pub use acks::AckState;
 use acks::AckWaits;
-pub use answer::{ExplainScope, InstanceState, answer};
+pub use answer::{Clue, ExplainScope, InstanceState, answer};
 use compact_str::CompactString;
 pub use end::{InstanceEnd, InstanceEndReason, InstanceKey};
 pub use operator::describe_operation;
@@ -249,6 +249,7 @@ fn identity_hash(event: &Event) -> Option<u64> {
             Cause::LeaseOver(_) | Cause::Replaced | Cause::AddressReused => {
                 (12, client.as_str(), published.0)
             }
+            _ if cause.is_of_predecessor() => (16, client.as_str(), published.0),
             _ => (3, client.as_str(), published.0),
         },
         EventKind::Health {
@@ -304,12 +305,20 @@ fn has_unique_identity(kind: &EventKind) -> bool {
 fn certainty(kind: &EventKind) -> u8 {
     match kind.cause() {
         Some(cause) if !cause.is_replicated() => 4,
-        Some(cause) if *cause.original() == Cause::Unknown => 1,
+        Some(cause)
+            if matches!(
+                cause.original(),
+                Cause::Unknown | Cause::SuccessorEnded(None)
+            ) =>
+        {
+            1
+        }
         Some(Cause::Reported(_, Some(_))) => 3,
         Some(
             Cause::LeaseOver(_)
             | Cause::ReconnectLeaseOver(_)
             | Cause::Replaced
+            | Cause::SuccessorEnded(_)
             | Cause::AddressReused
             | Cause::Committed(_),
         ) => 2,

@@ -95,6 +95,12 @@ impl Timeline {
                 phrase!(language, "registration-updated", changes)
             }
             EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
+            // The end of the successor has its own event, which describes the cause.
+            EventKind::Ended { cause, .. }
+                if cause.is_of_predecessor() && *cause.original() != Cause::Replaced =>
+            {
+                phrase!(language, "predecessor-ended")
+            }
             EventKind::Ended { cause, .. } if is_also_registered_by_other_client => {
                 self.describe_end_of_duplicate(cause)
             }
@@ -195,6 +201,7 @@ impl Timeline {
             }
             Cause::AddressReused => phrase!(language, "address-reused"),
             Cause::Replaced => phrase!(language, "replaced-after-reconnect"),
+            Cause::SuccessorEnded(_) => phrase!(language, "successor-ended-unobserved"),
             Cause::Unknown => phrase!(language, "unknown-to-owner"),
             Cause::Committed(by) => {
                 let who = person(language, by.as_deref());

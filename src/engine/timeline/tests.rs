@@ -155,6 +155,30 @@ fn other_nodes_know_why_when_the_node_of_the_client_is_gone() {
     assert_eq!(timeline.moments[0].home.as_deref(), Some("n3:1"));
 }
 
+#[test]
+fn a_node_that_missed_the_newest_connection_does_not_hide_its_end() {
+    let crash = Cause::Closed(CloseReason::TransportBroke);
+    let successor = CLIENT.replace("40123", "40124");
+    for late in [
+        Cause::LeaseOver(NODES[2]),
+        Cause::Replaced,
+        Cause::SuccessorEnded(None),
+    ] {
+        let timeline = timeline([
+            vec![
+                registered(1, CLIENT, 1, Cause::Reported(NODES[2], None)),
+                registered(2, &successor, 2, Cause::Client),
+                ended(3, &successor, 2, crash.clone()),
+                ended(4, CLIENT, 1, Cause::after_successor(&crash)),
+            ],
+            vec![ended(30_000, CLIENT, 1, late)],
+        ]);
+
+        let answer = answer(&ExplainScope::default(), &timeline, &BTreeMap::new());
+        assert!(answer[0].contains("killed or crashed"), "{answer:?}");
+    }
+}
+
 /// Seed 620457 of `tests/sim`.
 #[test]
 fn a_node_whose_clock_is_days_behind_does_not_put_an_end_before_the_registration() {

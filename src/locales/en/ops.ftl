@@ -2,6 +2,8 @@
 
 name-in-group = { $name } of the group { $group }
 name-in-namespace = { $name } in the namespace { $namespace }
+match-separator = ,{" "}
+matches-omitted = { $matches } ({ $more } more not shown)
 id-of-namespace = { $id }, the id of "{ $name }"
 
 ## Warnings of plans
@@ -64,8 +66,9 @@ upgrade-other-nodes = Upgrade the other nodes. All members must run.
 upgrade-unfinished = the upgrade from cluster version { $version } to { $newest } is not finished
 finish-upgrade = When all members run the new release and you need no rollback, run `roster cluster finish-upgrade`.
 no-provider = clients such as { $example } subscribe to { $name } in group { $group } of namespace { $namespace }, but nobody registers it
-start-service-or-fix-name = Start the service, or correct its name in the clients.
-similar-service = There is a service { $name } in group { $group } of namespace { $namespace }. Set these in the clients or in the service.
+start-service-or-fix-name = Its provider may be down: run `{ $command }`, and start it. If it is running, compare its name, group and namespace with those in the clients.
+namesakes = Services with this name have instances: { $services }.
+service-in-place = { $name } in group { $group } of namespace { $namespace }
 removed-config-in-use = { $who } removed the config { $config }, but clients still listen to it
 restore-removed-config = An application that needs it fails at its next start. To bring it back, run `{ $command }`. Otherwise take it out of the settings of these clients.
 all-instances-lost = { $name } in group { $group } of namespace { $namespace } lost all its instances
@@ -161,6 +164,11 @@ at-least = at least { $effect }
 callers-unknown = it is unknown who calls { $it }
 read-without-subscription = clients read { $it } without a subscription
 config-published = { $who } published version { $revision } of { $name }.
+departed-after-config = Probable cause: { $change } The instance { $address } received this change, and became unavailable { $delay } later.
+registration-denied = A registration of { $name } from { $from } was denied at { $at } (attempts: { $count }).
+write-permission-missing = The user { $user } does not have write permission on `{ $resource }`. An admin can grant it with `roster role grant`.
+credentials-invalid = The client had no valid credentials. It needs a user with write permission on `{ $resource }`.
+provider-down-or-misplaced = Its provider may be down, or may register in another namespace or group.
 config-removed = { $who } removed { $name }.
 gray-published = { $who } published the gray release { $gray } of { $name }.
 gray-stopped = { $who } stopped the gray release { $gray } of { $name }.

@@ -2,6 +2,8 @@
 
 name-in-group = { $name }（分组 { $group }）
 name-in-namespace = { $name }（命名空间 { $namespace }）
+match-separator = 、
+matches-omitted = { $matches }（另有 { $more } 个未列出）
 id-of-namespace = { $id }（“{ $name }”的标识）
 
 ## Warnings of plans
@@ -64,8 +66,9 @@ upgrade-other-nodes = 请升级其他节点。所有成员都必须运行。
 upgrade-unfinished = 从集群版本 { $version } 到 { $newest } 的升级尚未完成
 finish-upgrade = 所有成员都运行新版本且不再需要回滚后，请运行 `roster cluster finish-upgrade`。
 no-provider = { $example } 等客户端订阅了命名空间 { $namespace } 分组 { $group } 中的 { $name }，但没有人注册它
-start-service-or-fix-name = 启动该服务，或在客户端中更正它的名称。
-similar-service = 命名空间 { $namespace } 的分组 { $group } 中有服务 { $name }。请在客户端或服务中改为一致的设置。
+start-service-or-fix-name = 它的提供者可能已停止运行：请运行 `{ $command }` 并启动它。如果它正在运行，请核对它与客户端中的名称、分组和命名空间。
+namesakes = 以下同名服务有实例：{ $services }。
+service-in-place = 命名空间 { $namespace } 分组 { $group } 中的 { $name }
 removed-config-in-use = { $who } 删除了配置 { $config }，但仍有客户端在监听它
 restore-removed-config = 依赖它的应用会在下次启动时失败。如需恢复，请运行 `{ $command }`；否则请从这些客户端的设置中去掉它。
 all-instances-lost = 命名空间 { $namespace } 分组 { $group } 中的 { $name } 丢失了所有实例
@@ -161,6 +164,11 @@ at-least = 至少 { $effect }
 callers-unknown = 无法确定谁在调用{ $it }
 read-without-subscription = 有客户端不经订阅读取{ $it }
 config-published = { $who } 发布了 { $name } 的版本 { $revision }。
+departed-after-config = 可能的原因：{ $change }实例 { $address } 收到此变更，并在 { $delay }后变为不可用。
+registration-denied = 来自 { $from } 的 { $name } 注册请求于 { $at } 被拒绝（共 { $count } 次）。
+write-permission-missing = 用户 { $user } 没有 `{ $resource }` 的写权限。管理员可以用 `roster role grant` 授予。
+credentials-invalid = 客户端没有有效的凭据。它需要一个对 `{ $resource }` 有写权限的用户。
+provider-down-or-misplaced = 它的提供者可能已停止运行，也可能注册到了其他命名空间或分组。
 config-removed = { $who } 删除了 { $name }。
 gray-published = { $who } 发布了 { $name } 的灰度版本 { $gray }。
 gray-stopped = { $who } 停止了 { $name } 的灰度版本 { $gray }。

@@ -27,6 +27,7 @@ use roster_schema::{ClusterHealth, ClusterVerdict, FindingKind, HealthState, Nod
 use crate::{
     Ops, OpsError,
     limit_usage::{Holder, Usage, ratio},
+    names::describe_namesakes,
     origins::frozen_notice,
     recorder::FlappingInstance,
     search::{SearchIndex, SearchQuery},
@@ -407,9 +408,8 @@ fn example_subscriber(service: &Service) -> String {
     }
 }
 
-/// Reports a service that clients subscribe to, but nobody registers. The advice points to a
-/// service of the same name in another group or namespace if there is one, because the clients may
-/// have meant that one.
+/// Reports a service that clients subscribe to, but nobody registers. The advice lists the
+/// services of the same name, but recommends none: they may belong to another environment.
 fn report_unregistered(language: Language, service: &Service, views: &Views) -> Finding {
     let ServiceKey {
         namespace,
@@ -419,21 +419,18 @@ fn report_unregistered(language: Language, service: &Service, views: &Views) -> 
     let example = example_subscriber(service);
     let problem = phrase!(language, "no-provider", example, name, group, namespace);
 
-    let namesake = views
-        .namesakes(name)
-        .find(|other| other.view().instances > 0);
-    let advice = match namesake {
-        None => phrase!(language, "start-service-or-fix-name"),
-        Some(other) => {
-            let ServiceKey {
-                namespace,
-                group,
-                name,
-            } = &*other.key;
-            phrase!(language, "similar-service", name, group, namespace)
+    let command = explain_command(&service.key, "");
+    let advice = phrase!(language, "start-service-or-fix-name", command);
+
+    // Frameworks also subscribe to names that nobody ever registers, so that is only a warning. A
+    // name that is in use elsewhere is that of a real service, whose callers get nothing.
+    match describe_namesakes(language, &service.key, views, |_| true) {
+        None => Finding::warning(FindingKind::NotRegistered, problem, advice),
+        Some(namesakes) => {
+            let advice = language.join(&[advice, namesakes]);
+            Finding::serious(FindingKind::NotRegistered, problem, advice)
         }
-    };
-    Finding::warning(FindingKind::NotRegistered, problem, advice)
+    }
 }
 
 /// Builds the `roster explain` command line for a service, or for its instance if `address` is not

@@ -15,6 +15,7 @@ use roster_engine::{node::NodeError, registry::ServiceView};
 use roster_model::{DEFAULT_NAMESPACE, HostKey, ServiceKey};
 use roster_wire::proto::operator::LookupRequest;
 pub use similarity::{is_typo, nearest};
+pub(crate) use suggestions::describe_namesakes;
 use tokio::time::{Instant, sleep};
 
 use crate::Ops;

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use roster_auth::Principal;
-use roster_engine::acl::OperationId;
+use roster_engine::{acl::OperationId, registry::Views};
 use roster_model::{ConfigKey, Language, ServiceKey, WatchedName, phrase};
 
 use super::{
@@ -14,6 +14,8 @@ use crate::{Ops, blocking::run_blocking};
 
 /// A search compares at most so many names of the namespace, and as many of the whole registry.
 const MAX_CANDIDATES: usize = 10_000;
+/// A suggestion lists so many matches, and counts the rest.
+const MAX_MATCHES: usize = 10;
 
 fn parts(name: &WatchedName) -> NameParts<'_> {
     match name {
@@ -33,6 +35,51 @@ fn describe(language: Language, typed: NameParts<'_>, existing: NameParts<'_>) -
         name = phrase!(language, "name-in-namespace", name, namespace);
     }
     name
+}
+
+/// Lists the matches in a sentence. `None` if there is none.
+fn list_matches(
+    language: Language,
+    matches: impl ExactSizeIterator<Item = String>,
+) -> Option<String> {
+    let count = matches.len();
+    let listed = Vec::from_iter(matches.take(MAX_MATCHES));
+    let more = count - listed.len();
+    let matches = listed.join(&phrase!(language, "match-separator"));
+    match (count, more) {
+        (0, _) => None,
+        (_, 0) => Some(matches),
+        _ => Some(phrase!(language, "matches-omitted", matches, more)),
+    }
+}
+
+/// A sentence that lists the services with instances that have the name of `service` in another
+/// group or namespace. `None` if `is_visible` accepts no such service.
+pub(crate) fn describe_namesakes(
+    language: Language,
+    service: &ServiceKey,
+    views: &Views,
+    is_visible: impl Fn(&ServiceKey) -> bool,
+) -> Option<String> {
+    let mut others = Vec::new();
+    for other in views.namesakes(&service.name) {
+        if *other.key != *service && other.view().instances > 0 && is_visible(&other.key) {
+            others.push(other.key.clone());
+        }
+    }
+    // Another group is more likely a mistake than another namespace, which is often an environment.
+    others.sort_by_key(|other| other.namespace != service.namespace);
+
+    let places = others.iter().map(|other| {
+        let ServiceKey {
+            namespace,
+            group,
+            name,
+        } = &**other;
+        phrase!(language, "service-in-place", name, group, namespace)
+    });
+    let services = list_matches(language, places)?;
+    Some(phrase!(language, "namesakes", services))
 }
 
 impl Ops {
@@ -55,7 +102,7 @@ impl Ops {
         Some(phrase!(language, "id-of-namespace", id, name))
     }
 
-    /// The service or config whose name is closest to `typed`.
+    /// The services or configs whose names are closest to `typed`, in all groups and namespaces.
     pub async fn nearest_name(
         self: &Arc<Self>,
         principal: &Principal,
@@ -63,11 +110,17 @@ impl Ops {
         typed: WatchedName,
     ) -> Option<String> {
         self.search_names(principal, typed, move |typed, candidates| {
-            let (_, best) = candidates
+            let mut ranked: BTreeSet<_> = candidates
                 .iter()
                 .filter_map(|name| Some((rank(typed, parts(name))?, parts(name))))
-                .min()?;
-            Some(describe(language, typed, best))
+                .collect();
+            let ([closest, ..], _) = *ranked.first()?;
+            ranked.retain(|([distance, ..], _)| *distance == closest);
+
+            let matches = ranked
+                .into_iter()
+                .map(|(_, name)| describe(language, typed, name));
+            list_matches(language, matches)
         })
         .await
     }

@@ -26,10 +26,13 @@ pub(crate) struct FlappingInstance {
 /// counted twice.
 fn is_absence(kind: &EventKind) -> bool {
     match kind {
-        EventKind::Ended { cause, .. } => !matches!(
-            cause.original(),
-            Cause::Replaced | Cause::Instead | Cause::ReconnectLeaseOver(CloseReason::Moved)
-        ),
+        EventKind::Ended { cause, .. } => {
+            !cause.is_of_predecessor()
+                && !matches!(
+                    cause.original(),
+                    Cause::Instead | Cause::ReconnectLeaseOver(CloseReason::Moved)
+                )
+        }
         EventKind::Health { healthy, .. } | EventKind::Checked { healthy, .. } => *healthy,
         _ => false,
     }

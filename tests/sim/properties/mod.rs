@@ -1,6 +1,7 @@
 //! The properties that must always hold, one in each file. They use the facts in `oracle`, and only
 //! see what nodes show.
 
+mod causes;
 mod continuity;
 mod converged;
 mod deadlines;
@@ -18,6 +19,7 @@ mod versions;
 mod watched;
 mod written;
 
+pub use causes::ClientActions;
 pub use continuity::{check as changed, closing, host_lost, proxy_restarts};
 pub use deadlines::{MARGIN, WorstCase};
 pub use probes::probed;
@@ -101,6 +103,7 @@ impl Properties {
             converged::check(world, &views);
             explained::check(world, &views);
             names::check(world);
+            causes::check(world);
         }
         world.properties = properties;
     }
