@@ -120,8 +120,10 @@ impl DurableRange {
         if written.vote > self.synced.vote {
             self.synced.vote = written.vote;
         }
-        if truncations == self.truncations {
-            self.synced.last = self.synced.last.max(written.last);
+        // Log ids compare by term first, but a snapshot can replace entries of a higher term.
+        let index = |witness: Witness| witness.last.map(|last| last.index);
+        if truncations == self.truncations && index(written) >= index(self.synced) {
+            self.synced.last = written.last;
         }
     }
 }
@@ -674,7 +676,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             tail.truncate(end, last_log_id);
             let truncations = tail.truncations;
             self.inner.durable.send_modify(|durable| {
-                durable.synced.last = durable.synced.last.min(tail.meta.last());
+                if durable.end() > end {
+                    durable.synced.last = tail.meta.last();
+                }
                 durable.truncations = truncations;
             });
         }

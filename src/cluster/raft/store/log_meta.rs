@@ -185,7 +185,9 @@ pub(super) fn check_witness(
     // After a snapshot, the applied state may reach further than the log. `None` means no entry,
     // and is less than any log id.
     let reached = applied.max(meta.last());
+    // A snapshot can also replace uncommitted entries that have a higher term than its last one.
     if let Some(last) = witness.last
+        && applied.is_none_or(|applied| applied.index < last.index)
         && reached < Some(last)
     {
         let now = reached.map_or("nothing".to_owned(), |id| format!("entry {}", id.index));

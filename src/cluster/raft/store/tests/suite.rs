@@ -525,6 +525,22 @@ async fn a_received_snapshot_replaces_the_whole_state_outside_the_thread_of_raft
 }
 
 #[tokio::test]
+async fn a_snapshot_that_replaces_entries_of_a_higher_term_is_no_data_loss() {
+    let (dir, disk, store) = in_memory();
+    let mut log = store.log();
+    append(&mut log, entries(3, 0..2)).await;
+    log.update_witness().await.expect("is written");
+
+    let meta = install_snapshot(&store, &mut machine(&store)).await;
+    let last = meta.last_log_id.expect("has entries");
+    log.purge(last).await.expect("purges");
+    Store::in_memory(&disk.after_power_cut(), dir.path()).expect("opens");
+
+    append(&mut log, entries(1, 300..301)).await;
+    log.wait_durable(300).await.expect("is durable");
+}
+
+#[tokio::test]
 async fn later_entries_continue_from_a_received_snapshot() {
     let (dir, disk, store) = in_memory();
     let mut follower = machine(&store);
