@@ -217,16 +217,22 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for CongestionControlled<S> {
         let mut has_ended = false;
         loop {
             // If the acknowledgements cannot be sent now, the socket wakes this task later.
-            let _ = self.poll_send(context)?;
+            let sending = self.poll_send(context);
+            // The last data of a node that has closed the connection must still be read.
             if has_ended || !self.unread.is_empty() {
                 break;
             }
+            let _ = sending?;
             has_ended = ready!(self.poll_receive(context))? == 0;
         }
 
         let length = self.unread.len().min(buffer.remaining());
         buffer.put_slice(&self.unread[..length]);
         self.unread.advance(length);
+        if self.unread.is_empty() && self.unread.try_reclaim(MIN_WINDOW + 1) {
+            // Release the buffer of a burst.
+            self.unread = BytesMut::new();
+        }
         Poll::Ready(Ok(()))
     }
 }
