@@ -21,9 +21,13 @@ struct Shop {
 
 impl Shop {
     async fn open() -> Self {
+        Self::open_with(&[]).await
+    }
+
+    async fn open_with(flags: &[&str]) -> Self {
         let dir = tempfile::tempdir().expect("a directory");
         fs::create_dir_all(dir.path().join("repo/g")).expect("created");
-        let node = NodeProcess::start_single(dir.path().join("data"), &[]).await;
+        let node = NodeProcess::start_single(dir.path().join("data"), flags).await;
         Self { node, dir }
     }
 
@@ -293,6 +297,17 @@ async fn the_node_refuses_a_conflict_that_the_command_has_not_seen() {
     assert_eq!(shop.content("orders.yaml").await, "hotfix");
     let target = format!("{CONTENT}?group=g&dataId=cart.yaml");
     assert_eq!(shop.node.http("GET", &target).await.0, 404);
+}
+
+#[tokio::test]
+async fn a_file_can_be_renamed_in_a_namespace_at_its_quota() {
+    let shop = Shop::open_with(&["--config-quota", "public=1"]).await;
+    shop.commit("old.yaml", "pool: 8");
+    shop.run("config apply repo", 0, &[]).await;
+
+    fs::rename(shop.file("old.yaml"), shop.file("renamed.yaml")).expect("renamed");
+    shop.run("config apply repo --prune", 0, &[]).await;
+    assert_eq!(shop.content("renamed.yaml").await, "pool: 8");
 }
 
 #[tokio::test]

@@ -122,7 +122,13 @@ impl BatchSender {
         &self,
         changes: Vec<Proposal>,
     ) -> Result<(usize, Vec<ConfigKey>), BatchError> {
-        let results = self.writer.apply_all(changes).await?;
+        // Removals go first, because they may free the quota that the other changes need.
+        let (removals, others) = changes
+            .into_iter()
+            .partition(|change| matches!(change, Proposal::Config(ConfigOperation::Remove { .. })));
+        let mut results = self.writer.apply_all(removals).await?;
+        results.extend(self.writer.apply_all(others).await?);
+
         let total = results.len();
         let applied = results.iter().flatten().count();
 
