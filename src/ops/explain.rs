@@ -553,7 +553,8 @@ impl Ops {
         let mut denials = Vec::new();
         for refusal in self.authorizer.denied_registrations(service) {
             let from = refusal.from.to_string();
-            if refusal.last >= since && filter.ip.as_ref().is_none_or(|ip| *ip == from) {
+            // Behind a proxy or NAT, the source is not the address of the instance.
+            if refusal.last >= since {
                 let user = match &refusal.why {
                     AuthError::Denied(account) => Some(account.label().into()),
                     _ => None,
