@@ -227,7 +227,7 @@ impl<'a> SearchForm<'a> {
             query: self.words.into(),
             failing: self.failing.into(),
             unhealthy: self.unhealthy.into(),
-            subscribers: true.into(),
+            count_subscribers: true.into(),
             after: self.after.into(),
             sort: self.sort.into(),
             ..Default::default()

@@ -46,7 +46,7 @@ pub(crate) async fn search(
         "instances",
     ];
     let order = params.sort.parse_order(&columns)?;
-    let with_subscribers = params.subscribers.parse_or(false)?;
+    let with_subscribers = params.count_subscribers.parse_or(false)?;
 
     let api = context.api.clone();
     let principal = context.principal.clone();

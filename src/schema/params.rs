@@ -45,8 +45,8 @@ queries! {
         failing: QueryFlag = param("failing", "false", "Only services that lack usable instances.");
         unhealthy: QueryFlag =
             param("unhealthy", "false", "Only services with unhealthy instances, which are named.");
-        subscribers: QueryFlag =
-            param("subscribers", "false", "Also count the subscribers, which asks all nodes.");
+        count_subscribers: QueryFlag =
+            param("countSubscribers", "false", "Also count the subscribers, which asks all nodes.");
         limit: QueryNumber<usize> = PAGE_LIMIT;
         after: QueryText = AFTER;
         sort: QueryText = param(

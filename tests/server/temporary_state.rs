@@ -108,7 +108,7 @@ async fn a_search_counts_the_subscribers_of_each_namespace_on_request() {
     let found = get(
         &node,
         &admin,
-        "services/search?namespace=*&subscribers=true",
+        "services/search?namespace=*&countSubscribers=true",
     )
     .await;
     assert_eq!(found["services"][0]["subscriberCount"], 0, "{found}");

@@ -239,6 +239,7 @@ fn cases(issuer: &str) -> Vec<Case> {
         case(Way::Http(upload("/nacos/v3/admin/cs/config/import?policy=OVERWRITE", &[], &files)), "importConfigs", BATCH),
         case(native("configs/import", &json!({"content": zip, "overwrite": true})), "importConfigs", BATCH),
         case(native("configs/apply", &json!({"publish": [declared("a"), declared("b")], "forceConflicts": true})), "applyConfigs", BATCH),
+        case(native("configs/revert", &json!({})), "revertConfigs", BATCH),
         case(http("DELETE /nacos/v3/admin/cs/config/batch?ids=IDS"), "removeConfigs", BATCH),
 
         // A restore has each kind of value that belongs to a namespace.
@@ -290,8 +291,8 @@ fn each_audited_operation_has_a_case_or_a_reason() {
     }
 }
 
-/// Sends a request through `send`, after it has looked up the value of [`IDS`], or the revision to
-/// restore.
+/// Sends a request through `send`, after it has looked up the value of [`IDS`], the revision to
+/// restore, or the request to revert.
 async fn send_http(
     request: &HttpRequest,
     send: impl AsyncFn(HttpRequest) -> HttpAnswer,
@@ -309,6 +310,11 @@ async fn send_http(
         let revision = &parsed(&send(history).await.text())["versions"][0]["revision"];
         request = HttpRequest::new("POST", &request.target)
             .json(&json!({"dataId": "v2", "revision": revision}));
+    }
+    if request.target.ends_with("configs/revert") {
+        let list = HttpRequest::new("GET", "/roster/v1/configs?group=batch");
+        let id = &parsed(&send(list).await.text())["configs"][0]["requestId"];
+        request = HttpRequest::new("POST", &request.target).json(&json!({"requestId": id}));
     }
     send(request).await
 }
@@ -476,6 +482,13 @@ async fn a_write_gets_503_only_if_nothing_has_changed_and_504_after_a_part() {
         // A link needs the id of a real Raft group, and an identity needs single sign-on.
         if case.operation.ends_with("linkSite") || case.operation.ends_with("Identity") {
             continue;
+        }
+
+        // The attempts of the previous case have each changed only one config.
+        if case.operation == "revertConfigs" {
+            let declared = |name| json!({"group": "batch", "dataId": name, "content": "6"});
+            let apply = HttpRequest::new("POST", "/roster/v1/configs/apply");
+            send(apply.json(&json!({"publish": [declared("a"), declared("b")]}))).await;
         }
 
         // The last attempt completes the change, for the later cases.

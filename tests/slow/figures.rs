@@ -20,7 +20,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
     }
     for node in &cluster.nodes {
         says(node, "service list", &["orders 3 3 9"]).await;
-        let found = node.try_get("/roster/v1/services/search?subscribers=true");
+        let found = node.try_get("/roster/v1/services/search?countSubscribers=true");
         let found = found.await.expect("a page");
         assert_eq!(found["services"][0]["subscriberCount"], 9);
         assert_eq!(metric(&node.metrics().await, "roster_instances", ""), 3.0);
@@ -45,7 +45,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
     let warning = format!("may know more: {}", cluster.nodes[2].address);
     says(node, "service list", &["at least 0", &warning]).await;
     says(node, "service dependencies orders", &["are down", &warning]).await;
-    let found = node.try_get("/roster/v1/services/search?subscribers=true");
+    let found = node.try_get("/roster/v1/services/search?countSubscribers=true");
     let found = found.await.expect("a page");
     assert_eq!(found["downNodes"][0], cluster.nodes[2].address.as_str());
     says(

@@ -186,7 +186,7 @@ impl ConfigOps<'_> {
             namespace: key.namespace.to_string(),
             group: key.group.to_string(),
             data_id: key.id.to_string(),
-            addresses: Vec::new(),
+            ..Default::default()
         };
         let gathered = self.gather_listeners(request).await;
 
@@ -227,7 +227,7 @@ impl ConfigOps<'_> {
         address: String,
     ) -> Vec<ConfigListener> {
         let request = ConfigListenersRequest {
-            addresses: vec![address],
+            address: Some(address),
             ..Default::default()
         };
 
@@ -264,7 +264,8 @@ impl ConfigOps<'_> {
         }
 
         let request = ConfigListenersRequest {
-            addresses: hosts.into_iter().collect(),
+            address: hosts.pop_first(),
+            more_addresses: hosts.into_iter().collect(),
             ..Default::default()
         };
         let Gathered {
@@ -311,7 +312,7 @@ impl ConfigOps<'_> {
         let table = self.ops.connections.listeners();
         let now = self.ops.connections.runtime().clock().tick();
 
-        let listeners = if request.addresses.is_empty() {
+        let listeners = if request.address.is_none() {
             let key = ConfigKey {
                 namespace: request.namespace.into(),
                 group: request.group.into(),
@@ -319,7 +320,7 @@ impl ConfigOps<'_> {
             };
             table.of_config(now, &key)
         } else {
-            let addresses = request.addresses.iter();
+            let addresses = request.address.iter().chain(&request.more_addresses);
             addresses
                 .flat_map(|address| table.at_address(now, address))
                 .collect()
