@@ -5,11 +5,11 @@ use std::time::Duration;
 use roster_harness::proxy::LinkCondition;
 use rustix::process::Signal;
 
-use crate::support::{Cluster, eventually, leader};
+use crate::support::{Cluster, LONG_WRITE_TIMEOUT, eventually, leader};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_node_catches_up_before_it_refuses_or_lists() {
-    let (cluster, links) = Cluster::start_linked().await;
+    let (cluster, links) = Cluster::start_linked_with(LONG_WRITE_TIMEOUT).await;
     let first = leader(&cluster.nodes).await;
     let second = (first + 1) % 3;
     let slow = LinkCondition {
