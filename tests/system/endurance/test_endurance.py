@@ -1,4 +1,4 @@
-"""Three nodes run for an hour without a restart, while everything that they store keeps changing."""
+"""Three nodes run for an hour without a restart, while all that they store keeps changing."""
 
 import json
 import subprocess
