@@ -27,7 +27,7 @@ struct Shop {
 
 impl Shop {
     async fn open() -> Self {
-        let settings = [&SETTINGS[..], &SUSPICION_SETTINGS, &LONG_WRITE_TIMEOUT].concat();
+        let settings = [&SETTINGS[..], &SUSPICION_SETTINGS, LONG_WRITE_TIMEOUT].concat();
         let cluster = Cluster::launch(&[&settings[..]; 3]);
         let node = &cluster.nodes[0];
         let admin_token = log_in(node, "nacos", "long-enough").await;
