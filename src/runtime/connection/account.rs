@@ -68,6 +68,8 @@ pub(super) struct AccountState {
     phase: AccountPhase,
     /// Whether its last authenticated caller had no room for it.
     is_surplus: bool,
+    /// Whether the messages that it receives are charged to its streams already.
+    is_watcher: bool,
     /// The bytes received since the connection last had no open request. No more can be in its
     /// buffers.
     input: usize,
@@ -134,6 +136,7 @@ impl MemoryAccount {
                 payer,
                 phase: AccountPhase::Open,
                 is_surplus: false,
+                is_watcher: false,
                 input: 0,
                 charged: Usage::default(),
                 reserved: 0,
@@ -162,12 +165,15 @@ impl MemoryAccount {
 
     /// Counts one of the open requests as a stream. Fails if its caller has no room for another.
     pub fn begin_stream(self: &Arc<Self>) -> Result<OpenGuard, BudgetError> {
-        let (state, budget) = (self.state.lock(), &self.budget);
+        let (mut state, budget) = (self.state.lock(), &self.budget);
         if state.is_surplus {
             return Err(budget.reject(&budget.ledger.lock(), MemoryClass::Connections));
         }
         budget.check(&state.payer, MemoryClass::Streams, STREAM_BYTES)?;
-        Ok(self.open(OpenKind::Stream))
+        let stream = self.open(OpenKind::Stream);
+        // Over HTTP/2 a request may run in its own task, so no poll of the connection need follow.
+        self.charge(&mut state);
+        Ok(stream)
     }
 
     /// Whether [`Self::begin_stream`] would fail.
@@ -238,7 +244,7 @@ impl MemoryAccount {
         let mut state = self.state.lock();
         if state.phase != AccountPhase::Closed {
             state.phase = phase;
-            self.charge(&mut state, false);
+            self.charge(&mut state);
         }
     }
 
@@ -250,11 +256,12 @@ impl MemoryAccount {
             state.input = 0;
         }
         state.input = state.input.saturating_add(received);
-        self.charge(&mut state, is_watcher);
+        state.is_watcher = is_watcher;
+        self.charge(&mut state);
     }
 
-    fn charge(&self, state: &mut AccountState, is_watcher: bool) {
-        let usage = self.usage(state, is_watcher);
+    fn charge(&self, state: &mut AccountState) {
+        let usage = self.usage(state);
         if usage == state.charged {
             return;
         }
@@ -270,7 +277,8 @@ impl MemoryAccount {
         state.charged = usage;
     }
 
-    fn usage(&self, state: &AccountState, is_watcher: bool) -> Usage {
+    fn usage(&self, state: &AccountState) -> Usage {
+        let is_watcher = state.is_watcher;
         let mut usage = Usage::default();
         let streams = self.streams.load(Relaxed);
         let requests = self.requests.load(Relaxed).saturating_sub(streams);
@@ -372,6 +380,20 @@ mod tests {
         account.enter(AccountPhase::Closed);
         account.settle(STEP_BYTES, false);
         assert_eq!(budget.ledger.lock().held(&ann()).sum(), 0);
+    }
+
+    #[test]
+    fn a_request_becomes_a_stream_without_a_poll_of_its_connection() {
+        let budget = Budget::new(MIB, MIB);
+        let account = connect(&budget);
+        account.charge_to(&ann());
+        let _request = account.begin_request();
+        account.settle(0, false);
+
+        let _stream = account.begin_stream().unwrap();
+        let held = budget.ledger.lock().held(&ann());
+        assert_eq!(held[MemoryClass::Requests], 0);
+        assert_eq!(held[MemoryClass::Streams], STREAM_BYTES);
     }
 
     #[test]
