@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
-use roster_model::{AccessOperation, FIRST_ADMIN, Proposal};
+use roster_model::{AccessOperation, FIRST_ADMIN, Proposal, User};
 use roster_platform::files::{PRIVATE, create_with_mode};
 use tokio::{fs, task::spawn_blocking};
 
-use crate::{AuthMode, Authorizer, Writer};
+use crate::{AuthMode, Authorizer, Writer, password::hash_password};
 
 /// The file with the password, in the data directory.
 pub const PASSWORD_FILE: &str = "admin-password";
@@ -91,9 +91,11 @@ impl FirstAdmin {
     /// Proposes the first admin until one exists. Returns whether this node's proposal has won.
     async fn propose_admin(&self, password: &str) -> anyhow::Result<bool> {
         let authorizer = &self.authorizer;
-        let user = authorizer
-            .user_with_hashed_password(FIRST_ADMIN, password, &authorizer.node())
-            .await?;
+
+        // Clients may try to log in already. In their queue, this hash could time out.
+        let password = password.to_owned();
+        let hash = spawn_blocking(move || hash_password(&password)).await??;
+        let user = User::new(FIRST_ADMIN, &hash);
 
         while !authorizer.rules().has_admin() {
             let proposal = Proposal::Access(AccessOperation::CreateFirstAdmin(user.clone()));

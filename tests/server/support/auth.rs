@@ -27,6 +27,8 @@ pub async fn start_as_recorded(password: &str) -> (EmbeddedNode, String) {
         (raw.auth, raw.admin_password) = ("on".parse().ok(), chosen);
     })
     .await;
+    // An earlier login would fail, and appear in the audit trail.
+    node.server().ready().await;
     let token = log_in(&node, "nacos", password).await;
     let key = json!({ "key": RECORDED_KEY });
     let (status, body) = ask(
