@@ -142,6 +142,7 @@ impl AuditEntry {
 
         AuditedRequest {
             id: self.id,
+            changeset_id: None,
             at: self.at,
             node: cluster.address.clone(),
             node_id: cluster.this.node.short(),

@@ -19,6 +19,9 @@ pub struct AuditedRequest {
     /// cluster has made the change by itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
+    /// For a config: the id that the client gave to all requests of one apply or import.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changeset_id: Option<u64>,
     /// Milliseconds since 1970, by the clock of `node`.
     pub at: Millis,
     /// The main address of the node that got the request.

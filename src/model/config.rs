@@ -7,8 +7,9 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::{
-    ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis, ParamError,
-    ParamName, WriteMode, check_param, config_content::md5_of, limits, name::or_default,
+    AppliedChange, ConfigAttributes, ConfigContent, DEFAULT_GROUP, DEFAULT_NAMESPACE, Millis,
+    ParamError, ParamName, WriteMode, check_param, config_content::md5_of, limits,
+    name::or_default,
 };
 
 /// Names a config.
@@ -93,6 +94,12 @@ pub struct ChangedBy {
     /// `None` for what a migration has copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<u64>,
+    /// The id that the client gave to all requests of one apply or import.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub changeset_id: Option<u64>,
+    /// How the change affects the record of the last apply, so that a revert can restore that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub applied: Option<Box<AppliedChange>>,
 }
 
 impl ChangedBy {

@@ -16,6 +16,9 @@ pub enum WriteMode {
     Apply,
     /// Like [`WriteMode::Apply`], but it may undo an update.
     ForcedApply,
+    /// An update that also makes the [`AppliedChange`] of its [`ChangedBy`], unless another content
+    /// was applied meanwhile.
+    Revert,
 }
 
 impl WriteMode {
@@ -42,6 +45,38 @@ pub struct AppliedConfig {
     /// The last removal of the config since then. The history has it too, but may drop it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub removal: Option<RemovalRecord>,
+    /// The change that set `md5`. The history is missing it if the config had that content already.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub origin: Option<AppliedOrigin>,
+}
+
+/// What an apply or a revert does to the MD5 of an [`AppliedConfig`]. An empty MD5 means that there
+/// is no such record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedChange {
+    /// The MD5 before the change.
+    pub before: CompactString,
+    /// The MD5 after the change.
+    pub after: CompactString,
+}
+
+/// The change that wrote an [`AppliedConfig`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AppliedOrigin {
+    /// The id of its changeset, or else of its request.
+    pub id: u64,
+    /// The MD5 that it replaced. Empty if there was none.
+    pub former_md5: CompactString,
+}
+
+impl AppliedOrigin {
+    /// `None` if the change leaves the applied MD5 as it is.
+    pub fn of(by: &ChangedBy) -> Option<Self> {
+        Some(Self {
+            id: by.changeset_id.or(by.request_id)?,
+            former_md5: by.applied.as_ref()?.before.clone(),
+        })
+    }
 }
 
 /// When a config was removed, and by whom.

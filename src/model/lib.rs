@@ -84,7 +84,9 @@ pub use config::{
     Audience, ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, FormerConfig,
     Precondition, Recipient, VersionEnd,
 };
-pub use config_apply::{AppliedConfig, RemovalRecord, WriteMode, is_apply_conflict};
+pub use config_apply::{
+    AppliedChange, AppliedConfig, AppliedOrigin, RemovalRecord, WriteMode, is_apply_conflict,
+};
 pub use config_content::{ConfigAttributes, ConfigContent, ConfigFormat, md5_of};
 pub use consistency::{CONSISTENCY, Consistency, ConsistencyError};
 pub use context_path::{ContextPath, ContextPathError};

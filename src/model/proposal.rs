@@ -78,10 +78,11 @@ pub struct Command {
 
 impl Command {
     /// A change with a record of `request` in the audit trail of all nodes.
-    pub fn audited(change: Proposal, mut request: AuditedRequest) -> Self {
+    pub fn audited(mut change: Proposal, mut request: AuditedRequest) -> Self {
         // Applications publish configs all the time, so these entries stay short. The state machine
         // takes the name from the change, and the config history has the attributes.
-        if matches!(change, Proposal::Config(_)) {
+        if let Proposal::Config(operation) = &mut change {
+            request.changeset_id = operation.changed_by_mut().changeset_id;
             request.namespace = None;
             request.target.clear();
             request.params.clear();

@@ -4,13 +4,11 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_model::{
-    ConfigKey, ConfigOperation, Precondition, Proposal, RegistryError, ResourceKind, WriteMode,
-};
+use roster_model::{ConfigKey, ConfigOperation, Proposal, RegistryError, ResourceKind, WriteMode};
 use roster_ops::{
     configs::{
         batch::{BatchSender, bytes_in_batch},
-        revert::{RevertAction, restored_version},
+        revert::{ConfigRevert, RevertAction},
     },
     plan::Change,
 };
@@ -81,6 +79,12 @@ pub(crate) async fn apply(
         operations.push(operation.expecting(precondition(declared.expected_md5)));
     }
 
+    let configs = context.api.configs();
+    configs.note_applied_changes(&mut operations)?;
+    for operation in &mut operations {
+        operation.changed_by_mut().changeset_id = request.changeset_id;
+    }
+
     let mode = if request.force_conflicts {
         WriteMode::ForcedApply
     } else {
@@ -103,7 +107,8 @@ pub(crate) async fn apply(
 
 /// `POST /roster/v1/configs/revert`: gives each config that a request has changed its previous
 /// version, and removes those that it has created. Configs that have changed since stay as they
-/// are. Like an apply it is not atomic, but it can be repeated.
+/// are. It also restores the record of the last apply. Like an apply it is not atomic, but it can
+/// be repeated.
 pub(crate) async fn revert(
     context: &Context,
     request: RevertRequest,
@@ -119,11 +124,11 @@ pub(crate) async fn revert(
     sender.require_write_access(&namespace)?;
     api.group.catch_up().await?;
 
-    let actions = api
+    let revert = api
         .configs()
-        .revert_actions(principal, namespace.clone(), id)
+        .plan_revert(principal, namespace.clone(), id, sender.by.clone())
         .await?;
-    if actions.is_empty() {
+    if revert.configs.is_empty() {
         return Err(ApiError::not_found(ErrorCode::RequestNotFound)
             .with("request", id)
             .with("namespace", &namespace));
@@ -131,14 +136,21 @@ pub(crate) async fn revert(
 
     let mut change = Change {
         is_namespace_confirmed: true,
+        is_incomplete_revert: revert.may_be_incomplete,
         ..Change::default()
     };
     let mut response = RevertResponse {
+        may_be_incomplete: revert.may_be_incomplete,
         filtered_by_permissions: principal
             .has_filtered_view(ResourceKind::Configs, Some(&namespace)),
         ..RevertResponse::default()
     };
-    for (key, action) in actions {
+    for ConfigRevert {
+        key,
+        action,
+        operation,
+    } in revert.configs
+    {
         let config = ConfigReference::from(&key);
         let unreverted = |action, skip_message| PlannedChange {
             name: key.to_string(),
@@ -147,11 +159,10 @@ pub(crate) async fn revert(
             ..PlannedChange::default()
         };
 
-        let (operation, current_md5) = match action {
-            RevertAction::Keep => {
-                change.unreverted.push(unreverted(PlanAction::Keep, None));
-                continue;
-            }
+        match action {
+            RevertAction::Restore => response.restored_configs.push(config),
+            RevertAction::Remove => response.removed_configs.push(config),
+            RevertAction::Keep => change.unreverted.push(unreverted(PlanAction::Keep, None)),
             RevertAction::Skip(reason) => {
                 let message = reason.describe(context.language());
                 change
@@ -160,25 +171,16 @@ pub(crate) async fn revert(
                 response
                     .skipped_configs
                     .push(UnrevertedConfig { config, message });
-                continue;
             }
-            RevertAction::Restore {
-                former,
-                current_md5,
-            } => {
-                let restored = restored_version(*former, sender.by.clone());
-                context.memory.add(bytes_in_batch(&restored))?;
-                response.restored_configs.push(config);
-                (ConfigOperation::publish(restored), current_md5)
-            }
-            RevertAction::Remove { current_md5 } => {
-                response.removed_configs.push(config);
-                let removal = ConfigOperation::remove(key.clone(), "", sender.by.clone());
-                (removal, current_md5)
-            }
+        }
+
+        let Some(operation) = operation else {
+            continue;
         };
         context.authorize(key)?;
-        let operation = operation.expecting(Precondition::Md5(current_md5));
+        if let ConfigOperation::Publish { config, .. } = &operation {
+            context.memory.add(bytes_in_batch(config))?;
+        }
         change.proposals.push(Proposal::Config(operation));
     }
     Ok(prepare_batch(context, sender, change, response))

@@ -130,7 +130,8 @@ pub(crate) async fn import(
     context: &Context,
     request: ImportRequest,
 ) -> ApiResult<Prepared<'_, ImportResponse>> {
-    let sender = batch_sender(context, "imported");
+    let mut sender = batch_sender(context, "imported");
+    sender.by.changeset_id = request.changeset_id;
     let policy = policy(request.overwrite);
     let archive = unpack(context, &sender, request).await?;
     let (mut change, report) = context

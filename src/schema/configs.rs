@@ -156,8 +156,8 @@ pub struct ChangeAuthor {
     pub author: CompactString,
     /// The reason for the change.
     pub message: CompactString,
-    /// Identifies the request, also in the audit trail. All versions that one apply, import or
-    /// restore has written have the same id.
+    /// Identifies the request, also in the audit trail. All versions that one request has written
+    /// have the same id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<u64>,
 }
@@ -382,6 +382,10 @@ pub struct ApplyRequest {
     /// about the number of changes.
     #[serde(default)]
     pub namespace_declared: bool,
+    /// A random number that the client gives to all requests of one large apply. A revert of one
+    /// of them, or of this number, reverts them all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changeset_id: Option<u64>,
     /// The reason for the change.
     #[serde(default)]
     #[schemars(example = &"Release 42")]
@@ -397,7 +401,8 @@ pub struct ApplyResponse {
 }
 
 /// Reverts what one request, such as an apply or an import, did to the configs of a namespace.
-/// Configs that have changed since stay as they are.
+/// That includes all other requests with the same `changesetId`. Configs that have changed since stay
+/// as they are.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevertRequest {
@@ -405,7 +410,8 @@ pub struct RevertRequest {
     #[serde(default)]
     #[schemars(example = &"public")]
     pub namespace: CompactString,
-    /// The id of the request, from its response or from the history of a config.
+    /// The id of the request, from its response or from the history of a config, or its
+    /// `changesetId`.
     #[schemars(example = 1)]
     pub request_id: u64,
     /// The reason for the change. Default: a text that names the request.
@@ -423,6 +429,8 @@ pub struct RevertResponse {
     pub removed_configs: Vec<ConfigReference>,
     /// The configs that could not be reverted.
     pub skipped_configs: Vec<UnrevertedConfig>,
+    /// Whether the request may have changed further configs, of which no record is left.
+    pub may_be_incomplete: bool,
     /// Whether the user may not read all configs of the namespace. The others were not reverted.
     pub filtered_by_permissions: bool,
 }
@@ -697,6 +705,10 @@ pub struct ImportRequest {
     /// Replaces the configs that exist. Without it, they are skipped.
     #[serde(default)]
     pub overwrite: bool,
+    /// A random number that the client gives to all requests of one large import. A revert of one
+    /// of them, or of this number, reverts them all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changeset_id: Option<u64>,
 }
 
 /// A zip file with `DEFAULT_GROUP/imported.yaml`, in Base64.

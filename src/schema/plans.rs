@@ -278,6 +278,7 @@ impl PlanWarning {
         "refuses-http-clients",
         "clients-unknown",
         "unreadable",
+        "revert-incomplete",
     ];
 }
 

@@ -2,9 +2,14 @@
 
 use std::{fs, path::PathBuf};
 
+use futures_util::future::join_all;
 use roster_process::free_ports;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::{TcpListener, TcpStream},
+};
 
 use crate::support::{
     FakeSdk, Launch, NodeProcess, config, doctor, eventually, leader, path, publish_with_retries,
@@ -42,6 +47,10 @@ impl Shop {
     /// Runs a command without a terminal, and in a fresh clone. Checks its exit code, and that it
     /// prints these texts. Returns all that it printed.
     async fn run(&self, words: &str, code: i32, texts: &[&str]) -> String {
+        self.run_at(&self.node.address, words, code, texts).await
+    }
+
+    async fn run_at(&self, server: &str, words: &str, code: i32, texts: &[&str]) -> String {
         let notes = self.dir.path().join("repo/.roster");
         if notes.exists() {
             fs::remove_dir_all(notes).expect("removed");
@@ -50,7 +59,7 @@ impl Shop {
         let mut command = tokio::process::Command::from(roster());
         command
             .args(words.split(' '))
-            .args(["--server", &self.node.address])
+            .args(["--server", server])
             .current_dir(self.dir.path());
         let output = command.output().await.expect("starts");
 
@@ -200,9 +209,42 @@ async fn a_pipeline_does_not_undo_a_rollback() {
 
     shop.run(&rollback, 0, &[]).await;
     let undone = ["undone: 127.0.0.1 changed it"];
-    shop.run("config apply repo --force-conflicts", 0, &undone)
+    shop.run("config apply repo --force-conflicts=all", 0, &undone)
         .await;
     assert_eq!(shop.content("orders.yaml").await, "pool: 9");
+}
+
+#[tokio::test]
+async fn overriding_one_conflict_leaves_other_hotfixes_alone() {
+    let shop = Shop::open().await;
+    let names = ["cart", "orders", "search", "stock"];
+    for name in names {
+        shop.commit(name, "one");
+    }
+    shop.run("config apply repo", 0, &[]).await;
+    for name in names {
+        publish_with_retries(&shop.node, name, "hotfix").await;
+    }
+    let contents = async || join_all(names.map(|name| shop.content(name))).await;
+
+    // A list overrides no other conflict, and must not have a wrong name.
+    shop.commit("cart", "two");
+    shop.commit("stock", "two");
+    let force = "config apply repo --force-conflicts";
+    let printed = shop
+        .run(&format!("{force}=g/cart"), 1, &["g/stock: 127.0.0.1"])
+        .await;
+    assert!(!printed.contains("g/cart"), "{printed}");
+    shop.run(&format!("{force}=g/cart,g/stock,orders"), 1, &["`orders`"])
+        .await;
+    assert_eq!(contents().await, ["hotfix"; 4]);
+
+    shop.run(force, 0, &["drift in g/orders"]).await;
+    assert_eq!(contents().await, ["two", "hotfix", "hotfix", "two"]);
+
+    shop.run(&format!("{force}=g/search"), 0, &["drift in g/orders"])
+        .await;
+    assert_eq!(contents().await, ["two", "hotfix", "one", "two"]);
 }
 
 #[tokio::test]
@@ -571,18 +613,190 @@ async fn a_revert_undoes_a_whole_apply_except_for_later_changes() {
         assert_eq!(config(&shop.node, name).await.0, 404, "{name}");
     }
 
-    // Neither a second revert nor the pipeline changes anything.
+    // A second revert changes nothing.
     let printed = shop.run(&revert, 1, &["skipped g/orders"]).await;
     assert!(
         !printed.contains("cart") && !printed.contains("created"),
         "{printed}"
     );
-    shop.run(
-        "config apply repo --prune",
-        0,
-        &["nothing to do", "drift in g/cart"],
-    )
-    .await;
+}
+
+#[tokio::test]
+async fn after_a_revert_the_rightful_pipeline_works_as_before() {
+    let shop = Shop::open().await;
+    let applied = async || shop.node.try_get("/roster/v1/configs/applied").await;
+    let check_out = |files: &[(&str, &str)]| {
+        fs::remove_dir_all(shop.file("")).expect("removed");
+        fs::create_dir(shop.file("")).expect("created");
+        for (name, content) in files {
+            shop.commit(name, content);
+        }
+    };
+    let staging = [
+        "cart", "promoted", "pruned", "adopted", "forced", "hotfixed", "removed", "restored",
+    ]
+    .map(|name| (name, "staging"));
+    check_out(&staging);
+    shop.run("config apply repo", 0, &[]).await;
+    for (name, content) in [("adopted", "dev"), ("forced", "hotfix"), ("manual", "dev")] {
+        publish_with_retries(&shop.node, name, content).await;
+    }
+    let md5s = |list: Option<Value>| {
+        let configs = list.expect("listed")["configs"].take();
+        let configs = configs.as_array().expect("configs").iter();
+        Vec::from_iter(configs.map(|entry| format!("{} {}", entry["dataId"], entry["md5"])))
+    };
+    let before = md5s(applied().await);
+
+    let dev = [
+        "cart", "promoted", "created", "adopted", "forced", "hotfixed", "removed", "restored",
+        "manual",
+    ];
+    check_out(&dev.map(|name| (name, "dev")));
+    let revert = shop
+        .revert_command_of("config apply repo --prune --force-conflicts")
+        .await;
+    let mut mistaken = md5s(applied().await);
+    publish_with_retries(&shop.node, "hotfixed", "hotfix").await;
+    publish_with_retries(&shop.node, "restored", "staging").await;
+    shop.run("config remove removed --group g", 0, &[]).await;
+
+    let plan = shop.run(&format!("{revert} --dry-run"), 0, &[]).await;
+    assert_eq!(plan.matches("g:hotfixed").count(), 1, "{plan}");
+    let hotfix = shop.version("hotfixed").await;
+    shop.run(&revert, 1, &["skipped g/hotfixed"]).await;
+    assert_eq!(md5s(applied().await), before);
+    assert_eq!(shop.version("hotfixed").await, hotfix);
+
+    // A revert can be reverted, twice. Only a record that was deleted without a new version
+    // leaves no trace.
+    mistaken.retain(|record| !record.contains("manual"));
+    for expected in [mistaken, before] {
+        let id = shop.version("cart").await["requestId"].take();
+        shop.run(&format!("config revert {id}"), 0, &[]).await;
+        assert_eq!(md5s(applied().await), expected);
+    }
+
+    check_out(&staging);
+    shop.commit("cart", "next");
+    shop.commit("promoted", "dev");
+    shop.commit("created", "dev");
+    let outcome = [
+        "changed g/cart",
+        "changed g/promoted",
+        "created g/created",
+        "drift in g/adopted",
+        "drift in g/forced",
+        "drift in g/hotfixed",
+        "drift in g/manual",
+        "drift in g/removed, which is left alone: 127.0.0.1 removed it",
+    ];
+    shop.run("config apply repo --prune", 0, &outcome).await;
+}
+
+#[tokio::test]
+async fn any_request_of_a_large_apply_reverts_all_of_it() {
+    let shop = Shop::open().await;
+    // Escapes make each of these too large to share a request.
+    let large = "\u{1}".repeat(750_000);
+    for name in ["first", "second"] {
+        shop.commit(name, &large);
+    }
+    shop.run("config apply repo", 0, &[]).await;
+
+    let id = shop.version("second").await["requestId"].take();
+    assert_ne!(shop.version("first").await["requestId"], id);
+    let outcome = ["removed g/first", "removed g/second"];
+    shop.run(&format!("config revert {id}"), 0, &outcome).await;
+}
+
+/// Forwards a connection to `node`, but closes it instead of passing on the response to an apply.
+async fn lose_apply_response(mut client: TcpStream, node: String) -> std::io::Result<()> {
+    let mut server = TcpStream::connect(node).await?;
+    let (mut request, mut response) = (vec![0; 1 << 16], vec![0; 1 << 16]);
+    let mut sent = Vec::new();
+    loop {
+        tokio::select! {
+            length = client.read(&mut request) => {
+                let bytes = &request[..length?];
+                if bytes.is_empty() {
+                    return Ok(());
+                }
+                sent.extend_from_slice(bytes);
+                server.write_all(bytes).await?;
+            }
+            length = server.read(&mut response) => {
+                let bytes = &response[..length?];
+                let is_apply = String::from_utf8_lossy(&sent).contains("POST /roster/v1/configs/apply");
+                if is_apply || bytes.is_empty() {
+                    return Ok(());
+                }
+                client.write_all(bytes).await?;
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_failed_apply_that_has_only_removed_configs_can_be_reverted() {
+    let shop = Shop::open().await;
+    shop.commit("cart", "one");
+    shop.run("config apply repo", 0, &[]).await;
+    fs::remove_file(shop.file("cart")).expect("removed");
+
+    let proxy = TcpListener::bind("127.0.0.1:0").await.expect("bound");
+    let address = proxy.local_addr().expect("an address").to_string();
+    let node = shop.node.address.clone();
+    tokio::spawn(async move {
+        while let Ok((client, _)) = proxy.accept().await {
+            tokio::spawn(lose_apply_response(client, node.clone()));
+        }
+    });
+
+    let progress = ["1 of 1 changes were made (to revert: roster "];
+    let printed = shop
+        .run_at(&address, "config apply repo --prune", 6, &progress)
+        .await;
+    let (_, hint) = printed.split_once(progress[0]).expect("a hint");
+    let (revert, _) = hint.split_once(')').expect("its end");
+    shop.run(revert, 0, &["restored g/cart"]).await;
+}
+
+#[tokio::test]
+async fn a_revert_names_the_configs_whose_history_has_dropped_the_request() {
+    let shop = Shop::open().await;
+    for name in ["busy:1", "cart"] {
+        publish_with_retries(&shop.node, name, "original").await;
+    }
+    let files =
+        ["busy:1", "cart"].map(|name| json!({"group": "g", "dataId": name, "content": "new"}));
+    let request = json!({"publish": files, "forceConflicts": true}).to_string();
+    shop.node
+        .http_with("POST", "/roster/v1/configs/apply", &request)
+        .await;
+    let id = shop.version("cart").await["requestId"].take();
+
+    for number in 0..=roster_model::limits::FORMER_CONFIGS {
+        publish_with_retries(&shop.node, "busy:1", &number.to_string()).await;
+    }
+    let outcome = [
+        "restored g/cart",
+        "skipped g/busy:1: the history no longer has this change",
+    ];
+    let printed = shop.run(&format!("config revert {id}"), 1, &outcome).await;
+    assert!(!printed.contains("incomplete"), "{printed}");
+}
+
+#[tokio::test]
+async fn a_missing_service_may_be_down_even_without_a_similar_name() {
+    let shop = Shop::open().await;
+    let hint = ["there is no service public:DEFAULT_GROUP:cart. Its provider may be down."];
+    shop.run("instance list cart", 4, &hint).await;
+
+    shop.run("instance register cart 127.0.0.9:1 --group g", 0, &[])
+        .await;
+    let hint = ["cart. Its provider may be down. Did you mean"];
+    shop.run("instance list cart", 4, &hint).await;
 }
 
 #[tokio::test]
@@ -655,8 +869,8 @@ async fn a_wait_fails_if_gray_releases_keep_the_change_from_all_listeners() {
     ];
     for (words, code) in [
         ("config apply repo".to_owned(), 1),
-        // This run publishes nothing, so the gray release of another team does not fail it.
-        ("config apply repo".to_owned(), 0),
+        // This run publishes nothing, but the content has still not reached a listener.
+        ("config apply repo".to_owned(), 1),
         (
             format!("config restore db --group g --revision {revision}"),
             1,

@@ -5,16 +5,17 @@ use std::{fmt::Debug, sync::Arc};
 
 use proptest::prelude::*;
 use roster_model::{
-    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, AppliedConfig, Audience,
-    AuditRecord, AuditedRequest, Cause, ChangedBy, ClusterMetadata, ClusterVersion, Command,
-    CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigFormat, ConfigKey,
-    ConfigOperation, Event, EventKind, EvictedMember, EvictionOperation, ExpiredValue,
-    FormerConfig, HealthChecker, HostKey, HybridTime, Instance, InstanceDiff, InstanceId, Logouts,
-    Maintenance, MaintenanceOperation, Metadata, MetadataOperation, Migration, Namespace,
-    NamespaceOperation, OldPassword, Origin, OriginOperation, OriginSettings, Outcome, Override,
-    Permission, PersistentOperation, Precondition, ProbePace, Proposal, ProposalId, RegistryError,
-    Remote, Requester, Revocation, RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink,
-    StorageLimits, Switch, TokenId, TokenKeys, User, ValueCopy, VersionEnd, WriteMode,
+    AccessOperation, Action, Address, Amended, AmendedMetadata, Amendment, AppliedChange,
+    AppliedConfig, AppliedOrigin, Audience, AuditRecord, AuditedRequest, Cause, ChangedBy,
+    ClusterMetadata, ClusterVersion, Command, CommittedKey, CommittedValue, Config,
+    ConfigAttributes, ConfigFormat, ConfigKey, ConfigOperation, Event, EventKind, EvictedMember,
+    EvictionOperation, ExpiredValue, FormerConfig, HealthChecker, HostKey, HybridTime, Instance,
+    InstanceDiff, InstanceId, Logouts, Maintenance, MaintenanceOperation, Metadata,
+    MetadataOperation, Migration, Namespace, NamespaceOperation, OldPassword, Origin,
+    OriginOperation, OriginSettings, Outcome, Override, Permission, PersistentOperation,
+    Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote, Requester, Revocation,
+    RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, StorageLimits, Switch, TokenId,
+    TokenKeys, User, ValueCopy, VersionEnd, WriteMode,
 };
 use roster_wire::raft::{decode, decode_command, encode, encode_command};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -188,7 +189,7 @@ fn config() -> Config {
         address: "10.0.0.1".into(),
         author: "ci".into(),
         message: "m".into(),
-        request_id: None,
+        ..ChangedBy::default()
     };
     let attributes = ConfigAttributes {
         format: ConfigFormat::Yaml,
@@ -200,6 +201,17 @@ fn config() -> Config {
         revision: 9,
         audience: Audience::Tag("blue".into()),
         ..Config::new(key, "port: 80", attributes, changed)
+    }
+}
+
+fn reverted_by() -> ChangedBy {
+    ChangedBy {
+        changeset_id: Some(4),
+        applied: Some(Box::new(AppliedChange {
+            before: "1".into(),
+            after: "0".into(),
+        })),
+        ..config().changed
     }
 }
 
@@ -350,6 +362,8 @@ fn proposals() -> Vec<Proposal> {
     let mut requested = ConfigOperation::publish(config());
     requested.changed_by_mut().request_id = Some(3);
     proposals.push(Proposal::Config(requested));
+    let revert = ConfigOperation::remove(config().key, "", reverted_by());
+    proposals.push(Proposal::Config(revert.with_mode(WriteMode::Revert)));
     proposals
 }
 
@@ -471,6 +485,7 @@ fn things() -> Vec<CommittedValue> {
         key: config().key,
         md5: config().md5,
         removal: Some((&config().changed).into()),
+        origin: None,
     })));
     let of = |checker| CommittedValue::Cluster {
         service: service(),
@@ -504,6 +519,19 @@ fn things() -> Vec<CommittedValue> {
         "https://a#b".into(),
         logouts,
     ));
+    things.push(CommittedValue::AppliedConfig(Box::new(AppliedConfig {
+        key: config().key,
+        md5: config().md5,
+        removal: None,
+        origin: AppliedOrigin::of(&reverted_by()),
+    })));
+    things.push(CommittedValue::AuditRecord(Box::new(AuditRecord {
+        request: AuditedRequest {
+            changeset_id: Some(4),
+            ..AuditedRequest::default()
+        },
+        ..AuditRecord::default()
+    })));
     things
 }
 
@@ -706,6 +734,7 @@ proptest! {
 fn audited_request() -> AuditedRequest {
     AuditedRequest {
         id: Some(3),
+        changeset_id: None,
         at: 5,
         node: "n1:8848".into(),
         node_id: 7,

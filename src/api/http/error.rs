@@ -143,14 +143,13 @@ impl ApiError {
             let nodes = self.unresponsive_nodes.join(", ");
             message = phrase!(language, "with-silent-nodes", message, nodes);
         }
+        // A service exists only while it has a provider, so its name may well be right.
+        if self.code == ErrorCode::ServiceNotFound {
+            message = phrase!(language, "with-provider-hint", message);
+        }
         if let Some(suggestion) = self.detail(SUGGESTION) {
             message.truncate(message.trim_end_matches('.').len());
-            // A service exists only while it has a provider, so its name may well be right.
-            message = if self.code == ErrorCode::ServiceNotFound {
-                phrase!(language, "with-service-suggestion", message, suggestion)
-            } else {
-                phrase!(language, "with-suggestion", message, suggestion)
-            };
+            message = phrase!(language, "with-suggestion", message, suggestion);
         }
 
         // `MESSAGE` and `KNOWN` are only parts of the message, so programs do not get them.

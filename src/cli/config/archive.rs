@@ -13,19 +13,24 @@ use roster_ops::configs::archive::{self, ArchiveError, ArchiveLimits, IndexForma
 use roster_process::terminal::{say, warn};
 use roster_runtime::connection::RequestMemory;
 use roster_schema::{
-    ConfigListParams, CreateNamespaceRequest, EndpointRequest, ImportRequest, NamespaceEntry,
-    NoInput, SkippedConfig, endpoints,
+    ConfigListParams, CreateNamespaceRequest, EndpointRequest, ErrorCode, ImportRequest,
+    NamespaceEntry, NoInput, SkippedConfig, endpoints,
 };
 use serde_json::json;
 
 use super::{
-    revert::revert_hint,
+    revert::{new_changeset_id, revert_hint},
     sql_dump::{self, SqlDialect},
     warn_without_quorum,
 };
 use crate::{
-    ApiArgs, client::download, failover::RequestEffect, grammar, plan::PlanArgs, printable,
-    warn_if_filtered, wrong_names::AllowSimilar,
+    ApiArgs,
+    client::{download, reason_of},
+    failover::RequestEffect,
+    grammar,
+    plan::PlanArgs,
+    printable, warn_if_filtered,
+    wrong_names::AllowSimilar,
 };
 
 /// The export of the Nacos API. Nodes serve it without a context path too, so the command need not
@@ -213,9 +218,10 @@ impl ImportArgs {
             say(format_args!("ignored: {}", printable(item)));
         }
 
-        let requests = self.requests(&content)?;
+        let changeset_id = new_changeset_id()?;
+        let requests = self.requests(&content, changeset_id)?;
         match self.plan.review(&self.target, requests).await? {
-            Some(requests) => self.import(&content, requests).await,
+            Some(requests) => self.import(&content, requests, changeset_id).await,
             None => Ok(ExitCode::SUCCESS),
         }
     }
@@ -258,7 +264,11 @@ impl ImportArgs {
     }
 
     /// One request for each new namespace, and then zip files that fit the size limit of a node.
-    fn requests(&self, content: &ImportContent) -> anyhow::Result<Vec<EndpointRequest>> {
+    fn requests(
+        &self,
+        content: &ImportContent,
+        changeset_id: u64,
+    ) -> anyhow::Result<Vec<EndpointRequest>> {
         let mut requests = Vec::new();
         for namespace in &content.namespaces {
             let request = CreateNamespaceRequest {
@@ -274,6 +284,7 @@ impl ImportArgs {
                 namespace: part[0].key.namespace.clone(),
                 content: BASE64_STANDARD.encode(archive::write(part, IndexFormat::Yaml)?),
                 overwrite: self.overwrite,
+                changeset_id: Some(changeset_id),
             };
             requests.push(endpoints::IMPORT_CONFIGS.request(&request));
         }
@@ -285,6 +296,7 @@ impl ImportArgs {
         &self,
         content: &ImportContent,
         requests: Vec<EndpointRequest>,
+        changeset_id: u64,
     ) -> anyhow::Result<ExitCode> {
         let mut lines = Vec::new();
         let mut requests = requests.into_iter();
@@ -298,25 +310,30 @@ impl ImportArgs {
         let total = content.configs.len();
         let mut imported = 0;
         let mut skipped = Vec::new();
-        let mut request_ids = BTreeMap::<&str, Vec<u64>>::new();
+        let mut request_ids = BTreeMap::<&str, u64>::new();
         for (part, request) in split_into_requests(&content.configs).zip(requests) {
+            let namespace = part[0].key.namespace.as_str();
             let endpoint = endpoints::IMPORT_CONFIGS;
             let response = self
                 .target
                 .call_encoded(RequestEffect::LongChange, BATCH_TIMEOUT, endpoint, request)
                 .await
-                .with_context(|| {
+                .map_err(|error| {
+                    let mut ids = request_ids.clone();
+                    if may_be_partial(&error) {
+                        ids.entry(namespace).or_insert(changeset_id);
+                    }
+
                     let mut progress = format!("{imported} of {total} configs were imported");
-                    for hint in revert_hints(&request_ids) {
+                    for hint in revert_hints(&ids) {
                         progress += &format!(" ({hint})");
                     }
-                    format!("{progress}, but the next part failed")
+                    error.context(format!("{progress}, but the next part failed"))
                 })?;
             imported += response.imported;
             skipped.extend(response.skipped);
             if response.imported > 0 {
-                let ids = request_ids.entry(&part[0].key.namespace).or_default();
-                ids.push(response.request_id);
+                request_ids.entry(namespace).or_insert(response.request_id);
             }
         }
 
@@ -326,17 +343,25 @@ impl ImportArgs {
         }
         lines.extend(revert_hints(&request_ids));
 
-        let ids: Vec<_> = request_ids.values().flatten().collect();
+        let ids: Vec<_> = request_ids.values().collect();
         let json = json!({"imported": imported, "skipped": skipped, "requestIds": ids});
         self.target.report(&json, &lines.join("\n"))
     }
 }
 
-/// Says for each namespace how to revert the requests that have changed it.
-fn revert_hints(request_ids: &BTreeMap<&str, Vec<u64>>) -> impl Iterator<Item = String> {
+/// Whether a request that has failed with this error may have imported some of its configs.
+fn may_be_partial(error: &anyhow::Error) -> bool {
+    matches!(
+        reason_of(error),
+        None | Some(ErrorCode::Conflict | ErrorCode::Internal | ErrorCode::OutcomeUnknown)
+    )
+}
+
+/// Says for each namespace how to revert the import.
+fn revert_hints(request_ids: &BTreeMap<&str, u64>) -> impl Iterator<Item = String> {
     request_ids
         .iter()
-        .map(|(namespace, ids)| revert_hint(namespace, ids))
+        .map(|(namespace, id)| revert_hint(namespace, *id))
 }
 
 /// Fails if a config is too large or otherwise invalid, so that an import can stop before it has

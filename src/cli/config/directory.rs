@@ -39,7 +39,10 @@ use roster_schema::{
 use serde_json::json;
 
 use super::{
-    ChangeOptions, NO_QUORUM, format_diff, listeners::AwaitedConfig, read, revert::revert_hint,
+    ChangeOptions, NO_QUORUM, format_diff,
+    listeners::AwaitedConfig,
+    read,
+    revert::{new_changeset_id, revert_hint},
 };
 use crate::{
     ApiArgs, cluster_health::lacks_quorum, failover::RequestEffect, failure::CommandError, grammar,
@@ -55,6 +58,8 @@ const BATCH_BYTES: usize = CONFIG_BODY_BYTES / 2;
 const NAMESPACE_FILE: &str = ".namespace";
 /// The subdirectory with the MD5s that this checkout last saw.
 const STATE_DIRECTORY: &str = ".roster";
+/// The value of `--force-conflicts` that stands for all files.
+const ALL_FILES: &str = "all";
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
@@ -83,14 +88,40 @@ pub(super) struct ConfigDirectory {
 }
 
 // The checks of `apply` that an operator can turn off.
-#[derive(Args, Clone, Copy)]
+#[derive(Args)]
 pub(crate) struct ApplyChecks {
     /// Save the contents even if their syntax is invalid.
     #[arg(long)]
     skip_check: bool,
-    /// Also replace or remove the configs that somebody else has changed.
-    #[arg(long)]
-    force_conflicts: bool,
+    /// Undo the changes by others that conflict with changed files. With a list of GROUP/dataId,
+    /// undo only the conflicts or the drift of these configs. With `all`, undo all drift too.
+    #[arg(long, value_name = "FILES", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
+    force_conflicts: Option<Vec<String>>,
+}
+
+impl ApplyChecks {
+    /// Whether `--force-conflicts` names this config, or all.
+    fn names(&self, change: &FileChange) -> bool {
+        let mut paths = self.force_conflicts.iter().flatten();
+        paths.any(|path| path == ALL_FILES || *path == change.path())
+    }
+
+    /// Whether a changed file may undo a change by somebody else.
+    fn is_forced(&self, change: &FileChange) -> bool {
+        self.force_conflicts.as_ref().is_some_and(Vec::is_empty) || self.names(change)
+    }
+
+    /// Fails if `--force-conflicts` names a config that the apply is not about.
+    fn check_names(&self, configs: &Md5ByPath) -> anyhow::Result<()> {
+        for path in self.force_conflicts.iter().flatten() {
+            ensure!(
+                path == ALL_FILES || configs.contains_key(path),
+                "nothing was changed: --force-conflicts names `{path}`, which is neither a file \
+                 GROUP/dataId of the directory nor a config to prune"
+            );
+        }
+        Ok(())
+    }
 }
 
 /// The MD5 of each config by `GROUP/dataId`. Empty if there was none.
@@ -413,24 +444,22 @@ fn load_seen(file: &Path) -> anyhow::Result<Option<Md5ByPath>> {
     Ok(Some(seen))
 }
 
-/// Fails if a file is invalid. Unless the apply is forced, also fails if it would undo a change by
+/// Fails if a file is invalid. Unless a change is forced, also fails if it would undo a change by
 /// somebody else, or if a config that would change is not as it was last `seen`.
 fn check_changes(
     changes: &[FileChange],
     seen: Option<&Md5ByPath>,
-    checks: ApplyChecks,
+    checks: &ApplyChecks,
 ) -> anyhow::Result<()> {
     for change in changes {
         change
             .check(checks.skip_check)
             .with_context(|| format!("nothing was changed: {}", change.path()))?;
     }
-    if checks.force_conflicts {
-        return Ok(());
-    }
 
+    let unforced = changes.iter().filter(|change| !checks.is_forced(change));
     let mut conflicts = Vec::new();
-    for change in changes {
+    for change in unforced.clone() {
         if let Some(conflict) = &change.conflict {
             conflicts.push(format!("  {}: {conflict}", change.path()));
         }
@@ -445,7 +474,7 @@ fn check_changes(
     let Some(seen) = seen else {
         return Ok(());
     };
-    for change in changes {
+    for change in unforced {
         // An empty MD5 means "does not exist", so a config that was never seen must be new.
         let path = change.path();
         let seen_md5 = seen.get(&path).map(String::as_str).unwrap_or_default();
@@ -740,14 +769,17 @@ impl ConfigDirectory {
     fn request(
         &self,
         batch: &[&FileChange],
-        checks: ApplyChecks,
+        checks: &ApplyChecks,
         message: &str,
+        changeset_id: u64,
     ) -> EndpointRequest {
         let mut request = ApplyRequest {
             namespace: self.namespace.as_str().into(),
             // `check_changes` has checked the syntax, unless the operator opted out.
             skip_check: true,
-            force_conflicts: checks.force_conflicts,
+            // It has also rejected the other conflicts, and each change expects the MD5 that it saw.
+            force_conflicts: checks.force_conflicts.is_some(),
+            changeset_id: Some(changeset_id),
             namespace_declared: self.is_namespace_declared,
             message: message.into(),
             ..ApplyRequest::default()
@@ -759,16 +791,16 @@ impl ConfigDirectory {
     }
 
     /// After a failed apply, adds the changes that were made to `seen`, so that the next apply does
-    /// not take them for somebody else's. `request_ids` has the batches that have succeeded.
-    /// Returns a summary for the operator.
+    /// not take them for somebody else's. Returns a summary for the operator.
     async fn record_progress(
         &self,
         changes: &[FileChange],
         seen: &mut Md5ByPath,
-        mut request_ids: Vec<u64>,
+        changeset_id: u64,
     ) -> String {
+        let hint = revert_hint(&self.namespace, changeset_id);
         let Ok(stored) = self.stored_versions().await else {
-            return "some changes may have been made; run `roster config diff`".into();
+            return format!("some changes may have been made; run `roster config diff` ({hint})");
         };
 
         let mut made = 0;
@@ -777,25 +809,21 @@ impl ConfigDirectory {
             if version.map_or("", |version| &version.md5) == change.new_md5() {
                 seen.insert(change.path(), change.new_md5());
                 made += 1;
-
-                // The failed batch has returned no id, but its versions have it.
-                let id = version.and_then(|version| version.by.request_id);
-                request_ids.extend(id.filter(|id| !request_ids.contains(id)));
             }
         }
 
         let summary = format!("{made} of {} changes were made", changes.len());
-        if request_ids.is_empty() {
+        if made == 0 {
             return summary;
         }
-        format!("{summary} ({})", revert_hint(&self.namespace, &request_ids))
+        format!("{summary} ({hint})")
     }
 
     /// Runs `roster config apply`: makes the configs equal to the files. Changes
     /// nothing unless all files pass [`check_changes`].
     pub(super) async fn apply(
         &self,
-        checks: ApplyChecks,
+        checks: &ApplyChecks,
         options: &ChangeOptions,
     ) -> anyhow::Result<ExitCode> {
         let DirectoryPlan {
@@ -804,9 +832,8 @@ impl ConfigDirectory {
             unchanged,
             mut stored_md5s,
         } = self.plan().await?;
-        if checks.force_conflicts {
-            changes.append(&mut drifted);
-        }
+        checks.check_names(&stored_md5s)?;
+        changes.extend(drifted.extract_if(.., |change| checks.names(change)));
         for change in &drifted {
             say(format_args!("{}", change.describe_drift()));
         }
@@ -818,9 +845,10 @@ impl ConfigDirectory {
         let unrecorded = unchanged.iter().filter(|file| file.is_unrecorded());
         let writes: Vec<&FileChange> = unrecorded.chain(&changes).collect();
         let batches = split_into_batches(&writes);
+        let changeset_id = new_changeset_id()?;
         let requests = batches
             .iter()
-            .map(|batch| self.request(batch, checks, &options.message))
+            .map(|batch| self.request(batch, checks, &options.message, changeset_id))
             .collect();
 
         // New names are checked before the first change, and not again. Otherwise a mistake would
@@ -846,7 +874,7 @@ impl ConfigDirectory {
             options.wait.prepare(&self.target, configs).await?
         };
 
-        let mut request_ids = Vec::new();
+        let mut request_id = None;
         for (batch, request) in batches.iter().zip(requests) {
             let endpoint = endpoints::APPLY_CONFIGS;
             let sending =
@@ -856,7 +884,7 @@ impl ConfigDirectory {
                 Ok(response) => response,
                 Err(error) => {
                     let progress = self
-                        .record_progress(&changes, &mut stored_md5s, request_ids)
+                        .record_progress(&changes, &mut stored_md5s, changeset_id)
                         .await;
                     save_seen(&seen_file, &stored_md5s);
                     return Err(error.context(progress));
@@ -865,7 +893,7 @@ impl ConfigDirectory {
 
             // A batch that only records unchanged configs leaves nothing to revert.
             if batch.iter().any(|file| file.new_md5() != file.stored_md5) {
-                request_ids.push(response.request_id);
+                request_id.get_or_insert(response.request_id);
             }
         }
         stored_md5s.extend(
@@ -878,10 +906,10 @@ impl ConfigDirectory {
         let json: Vec<_> = changes.iter().map(FileChange::summary).collect();
         let drift: Vec<_> = drifted.iter().map(FileChange::drift_summary).collect();
         let mut text = describe_applied(&changes);
-        if !request_ids.is_empty() {
-            text += &format!("\n{}", revert_hint(&self.namespace, &request_ids));
+        if let Some(id) = request_id {
+            text += &format!("\n{}", revert_hint(&self.namespace, id));
         }
-        let json = json!({"changes": json, "drift": drift, "requestIds": request_ids});
+        let json = json!({"changes": json, "drift": drift, "requestId": request_id});
         self.target.report(&json, &text)?;
         options
             .wait

@@ -93,7 +93,7 @@ pub(super) struct AwaitedConfig {
     config: ConfigReference,
     /// The number of its listeners before the change.
     listeners_before: usize,
-    /// Whether the command has published a content, which should reach some listener.
+    /// Whether the command is meant to deliver a content, which should reach some listener.
     has_new_content: bool,
     polling: PollingClients,
     list: ConfigListenerList,
@@ -103,10 +103,12 @@ pub(super) struct AwaitedConfig {
 }
 
 impl AwaitedConfig {
-    /// A config that the command does not change, so that it cannot lose listeners by that.
+    /// A config that the command does not change, so that it cannot lose listeners by that. An
+    /// earlier run has published its content, which may not have reached any listener yet.
     pub(super) fn unchanged(config: ConfigReference) -> Self {
         Self {
             config,
+            has_new_content: true,
             ..Self::default()
         }
     }

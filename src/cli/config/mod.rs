@@ -419,7 +419,7 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             similar,
         } => {
             similar
-                .around(directory.open()?.apply(checks, &change))
+                .around(directory.open()?.apply(&checks, &change))
                 .await
         }
         ConfigCommand::Export(args) => args.run().await,

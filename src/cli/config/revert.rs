@@ -1,8 +1,8 @@
-//! Reverts a whole apply or import, by the ids of its requests.
+//! Reverts a whole apply or import, by the id of one of its requests.
 
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, anyhow};
 use clap::Args;
 use roster_model::{DEFAULT_NAMESPACE, limits::BATCH_TIMEOUT};
 use roster_schema::{ConfigReference, RevertRequest, RevertResponse, endpoints};
@@ -12,8 +12,8 @@ use crate::{ApiArgs, failover::RequestEffect, grammar, printable, warn_if_filter
 
 #[derive(Args)]
 pub(crate) struct RevertArgs {
-    /// The ids that the apply or import has printed, in that order. `roster config history` lists
-    /// them too.
+    /// The id that the apply or import has printed, or one from `roster config history`. Give
+    /// several ids in the order of their changes.
     #[arg(required = true, value_name = "REQUEST")]
     request_ids: Vec<u64>,
     /// Namespace of the configs.
@@ -26,17 +26,22 @@ pub(crate) struct RevertArgs {
     target: ApiArgs,
 }
 
-/// Says how to revert the requests with these ids.
-pub(super) fn revert_hint(namespace: &str, request_ids: &[u64]) -> String {
-    let ids: Vec<String> = request_ids.iter().map(u64::to_string).collect();
-    format!(
-        "to revert: roster config revert {} -n {namespace}",
-        ids.join(" ")
-    )
+/// A new id for all requests of one apply or import. Unlike a request id, it is known even if no
+/// request is answered.
+pub(super) fn new_changeset_id() -> anyhow::Result<u64> {
+    let random = getrandom::u64().map_err(|error| anyhow!("cannot get a random id: {error}"))?;
+    // JavaScript and jq round numbers with more than 53 bits.
+    Ok(random >> 12)
+}
+
+/// Says how to revert the apply or import with this request id or changeset id.
+pub(super) fn revert_hint(namespace: &str, id: u64) -> String {
+    format!("to revert: roster config revert {id} -n {namespace}")
 }
 
 impl RevertArgs {
-    /// Runs `roster config revert`. The exit code is 1 if a config could not be reverted.
+    /// Runs `roster config revert`. The exit code is 1 if a config could not be reverted, or may
+    /// have been missed.
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         let Self { change, target, .. } = self;
         let endpoint = endpoints::REVERT_CONFIGS;
@@ -60,6 +65,7 @@ impl RevertArgs {
             total.restored_configs.extend(response.restored_configs);
             total.removed_configs.extend(response.removed_configs);
             total.skipped_configs.extend(response.skipped_configs);
+            total.may_be_incomplete |= response.may_be_incomplete;
             total.filtered_by_permissions |= response.filtered_by_permissions;
         }
         warn_if_filtered(total.filtered_by_permissions);
@@ -69,11 +75,13 @@ impl RevertArgs {
         let configs = [total.restored_configs, total.removed_configs].concat();
         let awaited = change.wait.prepare(target, configs).await?;
         let delivery = change.wait.until_delivered(target, awaited, None).await?;
-        Ok(if total.skipped_configs.is_empty() {
-            delivery
-        } else {
-            ExitCode::FAILURE
-        })
+        Ok(
+            if total.skipped_configs.is_empty() && !total.may_be_incomplete {
+                delivery
+            } else {
+                ExitCode::FAILURE
+            },
+        )
     }
 }
 
@@ -90,6 +98,9 @@ fn describe(response: &RevertResponse) -> String {
     for skipped in &response.skipped_configs {
         let reason = printable(&skipped.message);
         lines.push(format!("skipped {}: {reason}", path(&skipped.config)));
+    }
+    if response.may_be_incomplete {
+        lines.push("the revert may be incomplete".into());
     }
     if lines.is_empty() {
         return "nothing to do".into();

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use compact_str::CompactString;
 use imbl::{OrdMap, OrdSet};
 use roster_model::{
-    AppliedConfig, Audience, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError,
-    ConfigKey, ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd, WriteMode,
-    is_apply_conflict, limits,
+    AppliedConfig, AppliedOrigin, Audience, ChangedBy, CommittedKey, CommittedValue, Config,
+    ConfigError, ConfigKey, ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd,
+    WriteMode, is_apply_conflict, limits,
 };
 
 use crate::{namespace_counts::NamespaceCounts, state_machine::apply::Edit};
@@ -143,7 +143,14 @@ impl Edit<'_> {
                 mode,
             } => match mode {
                 WriteMode::Update => self.publish(config, &expected),
-                _ => self.publish_applied(config, &expected, mode),
+                WriteMode::Apply | WriteMode::ForcedApply => {
+                    self.publish_applied(config, &expected, mode)
+                }
+                WriteMode::Revert => {
+                    let (key, by) = (config.key.clone(), config.changed.clone());
+                    self.publish(config, &expected)
+                        .map(|()| self.revert_applied(key, &by))
+                }
             },
             ConfigOperation::Remove {
                 key,
@@ -153,7 +160,10 @@ impl Edit<'_> {
                 mode,
             } => match mode {
                 WriteMode::Update => self.remove_config(&key, &gray, &by, &expected),
-                _ => self.prune(&key, &by, &expected, mode),
+                WriteMode::Apply | WriteMode::ForcedApply => self.prune(&key, &by, &expected, mode),
+                WriteMode::Revert => self
+                    .remove_if_present(&key, &by, &expected)
+                    .map(|()| self.revert_applied(key, &by)),
             },
         };
         changed.map_or_else(
@@ -218,10 +228,15 @@ impl Edit<'_> {
     ) -> Result<(), ConfigError> {
         self.check_apply(&config.key, &config.md5, mode)?;
 
+        let origin = match self.applied_config(&config.key) {
+            Some(applied) if applied.md5 == config.md5 => applied.origin,
+            _ => AppliedOrigin::of(&config.changed),
+        };
         let applied = AppliedConfig {
             key: config.key.clone(),
             md5: config.md5.clone(),
             removal: None,
+            origin,
         };
         self.publish(config, expected)?;
         self.put(CommittedValue::AppliedConfig(Box::new(applied)));
@@ -237,13 +252,44 @@ impl Edit<'_> {
         mode: WriteMode,
     ) -> Result<(), ConfigError> {
         self.check_apply(key, "", mode)?;
+        self.remove_if_present(key, by, expected)?;
+        self.remove(CommittedKey::AppliedConfig(key.clone()));
+        Ok(())
+    }
 
-        // If the config is gone already, its gray releases were started afterwards. They stay.
+    /// Removes a config. If it is gone already, its gray releases were started afterwards, and stay.
+    fn remove_if_present(
+        &mut self,
+        key: &ConfigKey,
+        by: &ChangedBy,
+        expected: &Precondition,
+    ) -> Result<(), ConfigError> {
         if self.check_precondition(key, "", expected)?.is_some() {
             self.remove_config(key, "", by, expected)?;
         }
-        self.remove(CommittedKey::AppliedConfig(key.clone()));
         Ok(())
+    }
+
+    /// Restores what was applied to a config before a reverted request. A later apply prevails.
+    fn revert_applied(&mut self, key: ConfigKey, by: &ChangedBy) {
+        let Some(change) = &by.applied else {
+            return;
+        };
+        let applied = self.applied_config(&key);
+        if applied.as_ref().map_or("", |applied| &applied.md5) != change.before {
+            return;
+        }
+
+        if change.after.is_empty() {
+            self.remove(CommittedKey::AppliedConfig(key));
+            return;
+        }
+        self.put(CommittedValue::AppliedConfig(Box::new(AppliedConfig {
+            key,
+            md5: change.after.clone(),
+            removal: applied.and_then(|applied| applied.removal),
+            origin: AppliedOrigin::of(by),
+        })));
     }
 
     /// Fails if an apply that is not forced would undo an update. `wanted` is the MD5 of its

@@ -111,7 +111,10 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
             let content = former.config.content.compressed_len();
             content + TEXT_COPIES * value_bytes.saturating_sub(content)
         }
-        CommittedValue::AppliedConfig(_) => TEXT_COPIES * (MD5_BYTES + RemovalRecord::AUTHOR_BYTES),
+        CommittedValue::AppliedConfig(applied) => {
+            let md5s = 1 + usize::from(applied.origin.is_some());
+            TEXT_COPIES * (md5s * MD5_BYTES + RemovalRecord::AUTHOR_BYTES)
+        }
         CommittedValue::Maintenance(maintenance) => {
             let user = maintenance.by.user.as_deref().unwrap_or_default();
             TEXT_COPIES * (maintenance.reason.len() + user.len())
@@ -176,7 +179,9 @@ pub(super) fn config_charge(config: &Config, key_bytes: usize) -> usize {
         .max(config.content.len() / 2);
 
     let attributes = encode(&(&config.attributes, &config.audience)).len();
-    let texts = attributes + config.changed.author.len() + config.changed.message.len();
+    let by = &config.changed;
+    let applied = by.applied.as_ref().map_or(0, |_| 2 * MD5_BYTES);
+    let texts = attributes + by.author.len() + by.message.len() + applied;
     key_charge(key_bytes) + CONFIG_OVERHEAD + content + TEXT_COPIES * texts
 }
 

@@ -81,5 +81,5 @@ internal = { $message }
 ## Additions to the error for a wrong name.
 
 with-suggestion = { $message }. Did you mean { $suggestion }?
-with-service-suggestion = { $message }. Its provider may be down. Did you mean { $suggestion }?
+with-provider-hint = { $message }. Its provider may be down.
 with-silent-nodes = { $message } (no answer from { $nodes }, which may know it)

@@ -81,5 +81,5 @@ internal = 服务器出错（{ $message }）
 ## Additions to the error for a wrong name.
 
 with-suggestion = { $message }您是指 { $suggestion } 吗？
-with-service-suggestion = { $message }它的提供者可能已停止运行。您是指 { $suggestion } 吗？
+with-provider-hint = { $message }它的提供者可能已停止运行。
 with-silent-nodes = { $message }（节点 { $nodes } 没有应答，可能知道此名称）

@@ -1,30 +1,47 @@
-//! Finds what one request did to configs, and decides how to revert each change. The history is
-//! the only record: each version and each removal has the id of its request.
+//! Finds what one request did to configs, and decides how to revert each change. Each version
+//! and each removal in the history has the id of its request. The audit trail names the changes
+//! that the history has dropped.
 
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use roster_auth::Principal;
-use roster_engine::{acl::OperationId, configs::Configs};
-use roster_model::{Audience, ChangedBy, Config, ConfigKey, Language, phrase};
+use roster_auth::{AuthError, Principal};
+use roster_engine::{acl::OperationId, configs::Configs, state_machine::State};
+use roster_model::{
+    AppliedChange, Audience, AuditRecord, AuditedRequest, ChangedBy, Config, ConfigKey,
+    ConfigOperation, Language, Precondition, WriteMode, phrase,
+};
+use serde_json::Value;
 
 use crate::{OpsError, configs::ConfigOps};
 
-/// What a revert does with one config. `current_md5` is empty if the config does not exist.
+/// How to revert a request in one namespace.
+#[derive(Debug)]
+pub struct RequestRevert {
+    /// The configs that the request has changed, as far as the principal may read them.
+    pub configs: Vec<ConfigRevert>,
+    /// Whether it may have changed others, of which no record is left.
+    pub may_be_incomplete: bool,
+}
+
+/// How to revert the change of one config.
+#[derive(Debug)]
+pub struct ConfigRevert {
+    /// The config.
+    pub key: ConfigKey,
+    /// What happens to its content.
+    pub action: RevertAction,
+    /// The write. A config that keeps its content needs one only to restore what was last applied.
+    pub operation: Option<ConfigOperation>,
+}
+
+/// What a revert does with the content of one config.
 #[derive(Debug)]
 pub enum RevertAction {
     /// The request has replaced or removed a version.
-    Restore {
-        /// That version.
-        former: Box<Config>,
-        /// The MD5 that the config must still have.
-        current_md5: CompactString,
-    },
+    Restore,
     /// The request has created the config.
-    Remove {
-        /// The MD5 that the config must still have.
-        current_md5: CompactString,
-    },
+    Remove,
     /// The config is as before the request already.
     Keep,
     /// The config cannot be reverted.
@@ -38,6 +55,8 @@ pub enum SkipReason {
     ChangedSince(CompactString),
     /// The history has dropped the version before the request.
     HistoryTrimmed,
+    /// Only the audit trail still has the change.
+    ChangeDropped,
 }
 
 impl SkipReason {
@@ -46,7 +65,52 @@ impl SkipReason {
         match self {
             Self::ChangedSince(author) => phrase!(language, "revert-changed-since", author),
             Self::HistoryTrimmed => phrase!(language, "revert-history-trimmed"),
+            Self::ChangeDropped => phrase!(language, "revert-change-dropped"),
         }
+    }
+}
+
+/// A request, and the others of its changeset.
+struct RequestScope {
+    request_id: u64,
+    changeset_id: u64,
+}
+
+impl RequestScope {
+    /// `id` is that of a request, or of a changeset.
+    fn find(configs: &Configs, records: &[AuditRecord], namespace: &str, id: u64) -> Self {
+        let current = configs
+            .of_namespace(namespace)
+            .map(|config| &config.changed);
+        let former = configs
+            .former_in(namespace)
+            .flat_map(|former| [&former.config.changed, &former.end.by]);
+        let audited = records
+            .iter()
+            .map(|record| (record.request.id, record.request.changeset_id));
+
+        let changeset_id = current
+            .chain(former)
+            .map(|by| (by.request_id, by.changeset_id))
+            .chain(audited)
+            .find(|(request_id, _)| *request_id == Some(id))
+            .and_then(|(_, changeset_id)| changeset_id);
+        Self {
+            request_id: id,
+            changeset_id: changeset_id.unwrap_or(id),
+        }
+    }
+
+    fn includes(&self, request_id: Option<u64>, changeset_id: Option<u64>) -> bool {
+        request_id == Some(self.request_id) || changeset_id == Some(self.changeset_id)
+    }
+
+    fn has_made(&self, change: &ChangedBy) -> bool {
+        self.includes(change.request_id, change.changeset_id)
+    }
+
+    fn has_sent(&self, request: &AuditedRequest) -> bool {
+        self.includes(request.id, request.changeset_id)
     }
 }
 
@@ -58,10 +122,79 @@ struct RequestChange<'a> {
     /// The version that the request has written.
     after: Option<&'a Config>,
     is_removal: bool,
+    /// Whether the audit trail says that the request has changed the config.
+    is_audited: bool,
+    /// What the request did to the record of the last apply.
+    applied: Option<AppliedChange>,
 }
 
 impl RequestChange<'_> {
+    fn note_applied(&mut self, by: &ChangedBy) {
+        if let Some(change) = by.applied.as_deref() {
+            // A changeset may write a config twice, and its first write knows the former MD5.
+            self.applied.get_or_insert_with(|| change.clone()).after = change.after.clone();
+        }
+    }
+
+    fn revert(&self, configs: &Configs, key: ConfigKey, by: &ChangedBy) -> ConfigRevert {
+        let action = self.action(configs, &key);
+        let current = configs.get(&key, "");
+        let current_md5 = current.map(|config| config.md5.clone()).unwrap_or_default();
+        let applied_md5 = configs.last_applied(&key).map_or("", |last| &last.md5);
+
+        // If the content of the request has to stay, so does its record. The next apply can then
+        // replace that content, instead of taking it for drift.
+        let stuck_md5 = matches!(action, RevertAction::Skip(_)).then_some(&current_md5);
+        let applied = self
+            .applied
+            .as_ref()
+            .filter(|change| change.after == applied_md5 && stuck_md5 != Some(&change.after))
+            .map(|change| AppliedChange {
+                before: change.after.clone(),
+                after: change.before.clone(),
+            });
+
+        let mode = match applied {
+            Some(_) => WriteMode::Revert,
+            None => WriteMode::Update,
+        };
+        let by = ChangedBy {
+            applied: applied.map(Box::new),
+            ..by.clone()
+        };
+        let removal = |by| ConfigOperation::remove(key.clone(), "", by);
+        let operation = match (&action, current) {
+            (RevertAction::Restore, _) => self
+                .before
+                .map(|former| ConfigOperation::publish(restored_version(former.clone(), by))),
+            (RevertAction::Remove, _) => Some(removal(by)),
+            _ if mode.is_update() => None,
+            // A write of the current state adds nothing to the history.
+            (_, Some(current)) => Some(ConfigOperation::publish(Config {
+                changed: by,
+                ..current.clone()
+            })),
+            (_, None) => Some(removal(by)),
+        };
+
+        let expected = Precondition::Md5(current_md5);
+        ConfigRevert {
+            key,
+            action,
+            operation: operation.map(|write| write.with_mode(mode).expecting(expected)),
+        }
+    }
+
     fn action(&self, configs: &Configs, key: &ConfigKey) -> RevertAction {
+        match (self.before, self.after) {
+            (None, None) if self.is_audited => {
+                return RevertAction::Skip(SkipReason::ChangeDropped);
+            }
+            // An apply has only recorded the content that the config had already.
+            (None, None) => return RevertAction::Keep,
+            _ => {}
+        }
+
         let current = configs.get(key, "");
         let is_creation = self
             .after
@@ -81,13 +214,9 @@ impl RequestChange<'_> {
             return RevertAction::Skip(SkipReason::ChangedSince(author.into()));
         }
 
-        let current_md5 = current.map(|config| config.md5.clone()).unwrap_or_default();
         match self.before {
-            Some(before) => RevertAction::Restore {
-                former: Box::new(before.clone()),
-                current_md5,
-            },
-            None if is_creation => RevertAction::Remove { current_md5 },
+            Some(_) => RevertAction::Restore,
+            None if is_creation => RevertAction::Remove,
             None => RevertAction::Skip(SkipReason::HistoryTrimmed),
         }
     }
@@ -120,28 +249,102 @@ fn last_author<'a>(configs: &'a Configs, key: &ConfigKey) -> Option<&'a str> {
 fn changes_of<'a>(
     configs: &'a Configs,
     namespace: &'a str,
-    request_id: u64,
-) -> BTreeMap<&'a ConfigKey, RequestChange<'a>> {
+    scope: &RequestScope,
+) -> BTreeMap<ConfigKey, RequestChange<'a>> {
     let current = configs.of_namespace(namespace).map(|config| (config, None));
     let former = configs
         .former_in(namespace)
         .filter(|former| former.config.audience == Audience::All)
         .map(|former| (&former.config, Some(&former.end)));
 
+    // The versions of each config come in their order.
     let mut changes = BTreeMap::<_, RequestChange<'_>>::new();
-    for (config, end) in current.chain(former) {
-        if config.changed.request_id == Some(request_id) {
-            changes.entry(&config.key).or_default().after = Some(config);
+    for (config, end) in former.chain(current) {
+        let is_own_version = scope.has_made(&config.changed);
+        if is_own_version {
+            let change = changes.entry(config.key.clone()).or_default();
+            change.after = Some(config);
+            change.note_applied(&config.changed);
         }
         if let Some(end) = end
-            && end.by.request_id == Some(request_id)
+            && scope.has_made(&end.by)
         {
-            let change = changes.entry(&config.key).or_default();
-            change.before = Some(config);
+            let change = changes.entry(config.key.clone()).or_default();
+            if !is_own_version {
+                change.before.get_or_insert(config);
+            }
+            change.after = None;
             change.is_removal = end.is_removal;
+            change.note_applied(&end.by);
+        }
+    }
+
+    for applied in configs.applied_in(namespace) {
+        if let Some(origin) = &applied.origin
+            && scope.includes(Some(origin.id), Some(origin.id))
+        {
+            let change = changes.entry(applied.key.clone()).or_default();
+            change.applied.get_or_insert_with(|| AppliedChange {
+                before: origin.former_md5.clone(),
+                after: applied.md5.clone(),
+            });
         }
     }
     changes
+}
+
+/// The config whose content an audited request has changed. `None` for a gray release, and if only
+/// the record of the last apply has changed.
+fn changed_config(request: &AuditedRequest) -> Option<ConfigKey> {
+    let params: Value = serde_json::from_str(&request.params).ok()?;
+    if params.get("revision").is_none() || params.get("gray").is_some() {
+        return None;
+    }
+
+    let namespace = request.namespace.as_deref()?;
+    let path = request.target.strip_prefix(namespace)?.strip_prefix(':')?;
+    let (group, data_id) = path.split_once(":config/")?;
+    ConfigKey::new(namespace, group, data_id).ok()
+}
+
+/// Whether the audit trail may have dropped some of the `records` of a request. They belong to one
+/// series, which loses its oldest record first.
+fn may_miss_records(state: &State, records: &[AuditRecord]) -> bool {
+    records.first().is_none_or(|first| {
+        let mut trimmed = state.trimmed_audit_series();
+        trimmed.any(|oldest| oldest.number == first.number)
+    })
+}
+
+/// Finds out how to revert the request or changeset `id`.
+fn plan_revert(
+    configs: &Configs,
+    state: &State,
+    namespace: &str,
+    id: u64,
+    by: &ChangedBy,
+) -> RequestRevert {
+    let mut records: Vec<_> = state
+        .audit_records()
+        .filter(|record| record.request.namespace.as_deref() == Some(namespace))
+        .collect();
+    let scope = RequestScope::find(configs, &records, namespace, id);
+    records.retain(|record| scope.has_sent(&record.request));
+
+    let mut changes = changes_of(configs, namespace, &scope);
+    for record in &records {
+        if let Some(key) = changed_config(&record.request) {
+            changes.entry(key).or_default().is_audited = true;
+        }
+    }
+
+    RequestRevert {
+        configs: changes
+            .into_iter()
+            .map(|(key, change)| change.revert(configs, key, by))
+            .collect(),
+        may_be_incomplete: may_miss_records(state, &records),
+    }
 }
 
 /// The version to publish so that a config is as in its `former` version again.
@@ -155,24 +358,82 @@ pub fn restored_version(mut former: Config, by: ChangedBy) -> Config {
 }
 
 impl ConfigOps<'_> {
-    /// How to revert each config that a request has changed in a namespace, as far as the principal
-    /// may read it. Empty if the history has no such change.
-    pub async fn revert_actions(
+    /// Notes in each write of an apply what was applied before, so that a revert can restore that.
+    pub fn note_applied_changes(self, operations: &mut [ConfigOperation]) -> Result<(), OpsError> {
+        let configs = self.ops.all_configs()?;
+        for operation in operations {
+            let last_applied = configs.last_applied(operation.key());
+            let before = last_applied
+                .map(|last| last.md5.clone())
+                .unwrap_or_default();
+            let after = match operation {
+                ConfigOperation::Publish { config, .. } => config.md5.clone(),
+                ConfigOperation::Remove { .. } => CompactString::default(),
+            };
+            if before != after {
+                let change = AppliedChange { before, after };
+                operation.changed_by_mut().applied = Some(Box::new(change));
+            }
+        }
+        Ok(())
+    }
+
+    /// How to revert what the request or changeset `id` has changed in a namespace. `by` is the
+    /// author of the revert. The result has no configs if no such change is known.
+    pub async fn plan_revert(
         self,
         principal: &Principal,
         namespace: CompactString,
-        request_id: u64,
-    ) -> Result<Vec<(ConfigKey, RevertAction)>, OpsError> {
+        id: u64,
+        by: ChangedBy,
+    ) -> Result<RequestRevert, OpsError> {
+        // The state is read first, so that the history is not behind its audit records.
+        let state = self.ops.group.state().map_err(AuthError::from)?;
         let configs = self.ops.all_configs()?;
         let reader = principal.clone();
         self.ops
             .work_on_configs(principal, move || {
-                changes_of(&configs, &namespace, request_id)
-                    .into_iter()
-                    .filter(|(key, _)| reader.filter(OperationId::GetConfig, *key).is_some())
-                    .map(|(key, change)| (key.clone(), change.action(&configs, key)))
-                    .collect()
+                let mut revert = plan_revert(&configs, &state, &namespace, id, &by);
+                revert
+                    .configs
+                    .retain(|config| reader.filter(OperationId::GetConfig, &config.key).is_some());
+                revert
             })
             .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use roster_model::{Command, Proposal, ProposalId, limits};
+
+    use super::*;
+
+    #[test]
+    fn a_request_is_incomplete_once_the_audit_trail_drops_one_of_its_records() {
+        // Each request creates three configs, and the last one evicts the first record.
+        let mut state = State::default();
+        for number in 0..=limits::DATA_AUDIT_RECORDS as u64 {
+            let key = ConfigKey::new("", "g", &number.to_string()).unwrap();
+            let config = Config::new(key, "a", Default::default(), ChangedBy::default());
+            let request = AuditedRequest {
+                id: Some(number / 3),
+                ..AuditedRequest::default()
+            };
+            let id = ProposalId {
+                origin: 1,
+                number,
+                oldest: number,
+            };
+            let change = Proposal::Config(ConfigOperation::publish(config));
+            state.apply(&id, Command::audited(change, request));
+        }
+
+        let records: Vec<_> = state.audit_records().take(5).collect();
+        let (first_request, second_request) = records.split_at(2);
+        assert_eq!(second_request[0].request.id, Some(1));
+        assert!(may_miss_records(&state, first_request));
+        assert!(!may_miss_records(&state, second_request));
+        assert!(may_miss_records(&state, &[]));
     }
 }

@@ -168,6 +168,9 @@ impl Ops {
                 let after = CallableInstances::of(&planner.run.service(key));
                 assessment.add_service(key, before, &after).await?;
             }
+            if planner.has_incomplete_revert {
+                assessment.warn("revert-incomplete", phrase!(language, "revert-incomplete"));
+            }
             Ok(assessment.finish())
         })
     }

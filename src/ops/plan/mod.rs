@@ -61,6 +61,8 @@ pub struct Change {
     pub is_namespace_confirmed: bool,
     /// The configs that a revert leaves as they are. The sender must be allowed to read them.
     pub unreverted: Vec<PlannedChange>,
+    /// Whether a revert may miss configs, because the records of its request are incomplete.
+    pub is_incomplete_revert: bool,
     /// The configs that an import leaves out, because they exist.
     pub skipped: Vec<Config>,
     /// The files of an import that are no configs.
@@ -110,6 +112,7 @@ pub struct Planner {
     access_keys: BTreeSet<CommittedKey>,
     /// The configs and gray releases that were written so far.
     written: BTreeSet<(ConfigKey, CompactString)>,
+    has_incomplete_revert: bool,
     diff_bytes_left: usize,
     diff_lines_left: usize,
     diff_budget: DiffBudget,
@@ -122,6 +125,8 @@ struct OpenStep {
     fingerprint: Fingerprint,
     is_copy: bool,
     is_namespace_confirmed: bool,
+    /// The names of [`Change::unreverted`].
+    unreverted: BTreeSet<String>,
     /// The configs that it changes, each with the index of its change.
     configs: Vec<(usize, ConfigKey)>,
 }
@@ -138,6 +143,7 @@ impl Ops {
             contents: ContentChanges::default(),
             access_keys: BTreeSet::new(),
             written: BTreeSet::new(),
+            has_incomplete_revert: false,
             diff_bytes_left: DIFF_BYTES,
             diff_lines_left: DIFF_LINES,
             diff_budget: DiffBudget::default(),
@@ -172,6 +178,8 @@ impl Planner {
             is_namespace_confirmed: change.is_namespace_confirmed,
             ..OpenStep::default()
         };
+        self.has_incomplete_revert |= change.is_incomplete_revert;
+        step.unreverted = BTreeSet::from_iter(change.unreverted.iter().map(|row| row.name.clone()));
         step.plan.changes = change.unreverted;
         for proposal in change.proposals {
             let mut subjects = Subject::all_of(&proposal, self.run.configs());
@@ -311,6 +319,11 @@ impl Planner {
             step.fingerprint.text(&name);
             before.hash(&mut step.fingerprint);
             after.hash(&mut step.fingerprint);
+
+            // A revert that only restores the record of the last apply has listed the config already.
+            if action == PlanAction::Keep && refusal.is_none() && step.unreverted.contains(&name) {
+                continue;
+            }
 
             let mut change = PlannedChange {
                 kind,

@@ -73,6 +73,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "urls") => Reference("http://127.0.0.1:1", "http://127.0.0.1:1"),
         (_, "gray_tag") => Reference("blue", "bleu"),
         (_, "revision" | "base_revision" | "from" | "to") => Reference("REVISION", "99999"),
+        ("config apply", "force_conflicts") => Reference("", "SHOP/missing"),
         (_, "request_ids") => Reference("REQUEST", "99999"),
         ("config set", "file") => Reference("draft", "missing"),
         ("config import", "file") => Reference("all.zip", "missing"),
@@ -112,8 +113,11 @@ fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option
             None
         };
         if let Some(value) = value {
-            words.extend(argument.get_long().map(|long| format!("--{long}")));
-            words.push(value.to_owned());
+            words.push(match argument.get_long() {
+                Some(long) if argument.is_require_equals_set() => format!("--{long}={value}"),
+                Some(long) => format!("--{long} {value}"),
+                None => value.to_owned(),
+            });
         }
     }
     words.join(" ")

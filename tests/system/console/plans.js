@@ -118,10 +118,12 @@ async function rollBackPipeline(session) {
 
 async function revertApply(session) {
   const { page, dialog } = session;
-  const apply = (names, host) =>
-    session.node.ask("POST", "/roster/v1/configs/apply", { namespace: session.namespace, publish: names.map((dataId) => ({ dataId, content: settings(host) })) });
+  const apply = (names, host, changesetId) =>
+    session.node.ask("POST", "/roster/v1/configs/apply", { namespace: session.namespace, changesetId, publish: names.map((dataId) => ({ dataId, content: settings(host) })) });
   await apply(["cart.yaml", "stock.yaml", "billing.yaml"], "staging");
-  await apply(["cart.yaml", "stock.yaml", "billing.yaml", "debug.yaml"], "dev");
+  // A large apply consists of several requests.
+  await apply(["cart.yaml", "billing.yaml"], "dev", 42);
+  await apply(["stock.yaml", "debug.yaml"], "dev", 42);
   await session.publish("billing.yaml", settings("hotfix"));
 
   await session.open("config", { dataId: "cart.yaml" });
