@@ -95,6 +95,20 @@ async function seeAnonymousAccess(page, node) {
   }
 }
 
+async function seeDeniedRegistration(page, node) {
+  const service = `${node.url}/console/service?namespace=prod&service=billing`;
+  await page.goto(service);
+  await isOnFirstScreen(page.getByText("Its provider may be down"));
+
+  const login = await node.ask("POST", `/v3/auth/user/login?${new URLSearchParams({ username: "bob", password: PASSWORD })}`);
+  const query = new URLSearchParams({ namespaceId: "prod", serviceName: "billing", ip: HOSTS[0], port: 8080, accessToken: JSON.parse(login).accessToken });
+  const { status } = await fetch(`${node.url}/nacos/v1/ns/instance?${query}`, { method: "POST" });
+  must(status === 403, `the registration got ${status}`);
+
+  await page.goto(service);
+  await isOnFirstScreen(page.getByText(/was denied.*write permission/).first());
+}
+
 async function lookAtPages(browser, node, pictures, viewport, locale, user) {
   const page = await openPage(browser, { viewport, locale });
   await logInAs(page, node, user, PASSWORD);
@@ -118,6 +132,7 @@ export async function seeTemporaryState(browser, program, pictures) {
     await step("a service links to its configs, whose first screen shows a gray release", () => followLinkToGrayRelease(page, node));
     await step("a config says whether Git manages it", () => seeDrift(page, node));
     await step("namespaces with anonymous access are marked", () => seeAnonymousAccess(page, node));
+    await step("a missing service may be down, and names a denied registration", () => seeDeniedRegistration(page, node));
     for (const [viewport, locale, user] of [[DESKTOP, "en", "nacos"], [TABLET, "zh", "bob"], [PHONE, "en", "bob"]]) {
       await step(`these pages have no barriers, ${viewport.width} pixels wide`, () => lookAtPages(browser, node, pictures, viewport, locale, user));
     }

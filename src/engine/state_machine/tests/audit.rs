@@ -152,6 +152,7 @@ fn the_record_of_a_config_has_its_name_and_revision_and_adds_little_to_the_log()
 fn no_request_is_too_long_for_its_record() {
     let long = CompactString::from("订".repeat(2_000));
     let request = AuditedRequest {
+        changeset_id: Some(u64::MAX),
         id: Some(u64::MAX),
         at: u64::MAX,
         node: long.clone(),
