@@ -128,6 +128,16 @@ impl Writer {
         &self.0.principal
     }
 
+    /// The operation whose permission each change needs.
+    pub fn operation(&self) -> OperationId {
+        self.0.operation
+    }
+
+    /// Whether a change of the request was made.
+    pub fn has_applied(&self) -> bool {
+        self.0.applied.load(Relaxed) > 0
+    }
+
     /// Commits a change that the node makes by itself, such as a copy during a migration. It needs
     /// no permission, and is not audited.
     pub async fn apply_for_node(

@@ -24,6 +24,7 @@ pub(super) enum Section {
     Overview,
     Services,
     Configs,
+    Ai,
     Cluster,
     Origins,
     Problems,
@@ -34,10 +35,11 @@ pub(super) enum Section {
 
 impl Section {
     /// The sections in the navigation, from top to bottom.
-    const LINKED: [Self; 9] = [
+    const LINKED: [Self; 10] = [
         Self::Overview,
         Self::Services,
         Self::Configs,
+        Self::Ai,
         Self::Cluster,
         Self::Origins,
         Self::Problems,
@@ -52,6 +54,7 @@ impl Section {
             Self::None | Self::Overview => (icon("layout-dashboard"), context.t("overview")),
             Self::Services => (icon("boxes"), context.t("services")),
             Self::Configs => (icon("file-code"), context.t("configs")),
+            Self::Ai => (icon("radio-tower"), context.t("ai-registries")),
             Self::Cluster => (icon("server"), context.t("cluster")),
             Self::Origins => (icon("arrow-left-right"), context.t("origins")),
             Self::Problems => (icon("stethoscope"), context.t("problems")),
@@ -69,6 +72,7 @@ impl Section {
                 .principal
                 .may_read_some(ResourceKind::Services, None),
             Self::Configs => context.principal.may_read_some(ResourceKind::Configs, None),
+            Self::Ai => context.console.ops.ai(&context.principal).has_entries(),
             Self::Problems => context.principal.may_get_doctor_report(),
             Self::Origins | Self::Users | Self::Audit => context.is_admin,
         }
@@ -80,6 +84,7 @@ impl Section {
             Self::None | Self::Overview => ROOT,
             Self::Services => "/console/services",
             Self::Configs => "/console/configs",
+            Self::Ai => "/console/ai",
             Self::Cluster => "/console/cluster",
             Self::Origins => "/console/origins",
             Self::Problems => "/console/problems",

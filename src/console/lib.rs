@@ -18,6 +18,7 @@
 //! which other projects maintain.
 
 mod accounts;
+mod ai;
 mod assets;
 mod audit;
 mod changes;
@@ -94,7 +95,7 @@ type Renderer = for<'a> fn(&'a PageContext) -> BoxFuture<'a, PageResult>;
 
 const OVERVIEW: Renderer = |context| Box::pin(overview::show(context));
 
-const PAGES: [(&str, Renderer); 19] = [
+const PAGES: [(&str, Renderer); 20] = [
     (ROOT, OVERVIEW),
     ("/console/services", |context| {
         Box::pin(services::show(context))
@@ -127,6 +128,7 @@ const PAGES: [(&str, Renderer); 19] = [
     ("/console/config/review", |context| {
         Box::pin(config_review::review_version(context))
     }),
+    ("/console/ai", |context| Box::pin(ai::show(context))),
     ("/console/problems", |context| {
         Box::pin(problems::show(context))
     }),

@@ -18,11 +18,13 @@
 //!   bytes they may take.
 //! - Configs and access control: `config.rs`, `config_content.rs`, `acl.rs`. `audit.rs` has the
 //!   records of who changed them.
+//! - `ai.rs`: the entries of the MCP and A2A registries.
 //! - `origin.rs`: migrations, linked sites and Kubernetes.
 //! - Clocks: `time.rs` (monotonic and hybrid) and `steady.rs` (orders writes across nodes).
 //! - `limits.rs` has all fixed limits, `switches.rs` the Nacos switches.
 
 mod acl;
+mod ai;
 mod attributes;
 mod audit;
 mod cause;
@@ -73,6 +75,7 @@ pub use acl::{
     Revocation, RoleMember, TokenId, TokenKeys, User, account_label, check_account_name,
     matches_pattern,
 };
+pub use ai::{EntryKey, EntryKind, EntryName, EntryPart, JsonObject, Release, check_entry_version};
 pub use attributes::Attributes;
 pub use audit::{AuditRecord, AuditedRequest};
 pub use cause::{Cause, CloseReason, Requester};

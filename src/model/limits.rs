@@ -40,6 +40,10 @@ pub const SERVICE_NAME: usize = 512;
 pub const GROUP: usize = 128;
 /// Longest name of a config (Nacos `ParamCheckRule`).
 pub const CONFIG: usize = 256;
+/// Longest name of an MCP server or an agent. Its configs have it as their application.
+pub const ENTRY_NAME: usize = CONFIG_ATTRIBUTE_CHARS;
+/// Longest version of an MCP server or an agent.
+pub const ENTRY_VERSION: usize = 64;
 /// Characters of the description, the application and the author of a config (Nacos `ParamUtils`).
 pub const CONFIG_ATTRIBUTE_CHARS: usize = 128;
 /// Characters of the message of a change, of all tags of a config, and of its encrypted key.

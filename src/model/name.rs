@@ -201,7 +201,7 @@ fn is_word(c: char) -> bool {
 
 /// Whether a character is allowed in a group or a `dataId`: a letter or digit of any script, or one
 /// of `_-.:`.
-fn is_group_char(c: char) -> bool {
+pub(super) fn is_group_char(c: char) -> bool {
     c.is_alphanumeric() || matches!(c, '_' | '-' | '.' | ':')
 }
 

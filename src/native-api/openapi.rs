@@ -320,7 +320,11 @@ fn params(route: &Route, version: ApiVersion) -> impl Iterator<Item = &'static P
 }
 
 /// The tag of a route: its API version, and for v3 also the part of the API, such as `v3/admin`.
+/// The MCP and A2A registries have their own.
 fn tag(route: &Route, version: ApiVersion) -> String {
+    if route.path.starts_with("/v3/admin/ai/") {
+        return "v3/admin/ai".to_owned();
+    }
     let parts = if version == ApiVersion::V3 { 2 } else { 1 };
     route
         .path

@@ -21,6 +21,7 @@
 //! - `search/`, `name_patterns.rs`, `clients.rs` and `subscribers.rs` find services and their
 //!   clients. `watch.rs` streams changes.
 //! - `configs/` has searches, history, imports and listeners of configs.
+//! - `ai/` is the MCP registry and the A2A registry, on top of configs and services.
 //! - `plan/` tells what changes would do, and to whom.
 //! - `user_clients.rs` finds clients by their logins, for plans and for rotations of passwords.
 //! - `origins/` starts, shows and ends migrations and links. `restore.rs` restores a namespace from
@@ -32,6 +33,7 @@
 //! One node answers for the whole cluster: `scatter_gather.rs` asks the other nodes through
 //! `operator_client.rs`, and `operator_service.rs` answers there.
 
+pub mod ai;
 pub mod audit;
 mod blocking;
 pub mod clients;

@@ -16,7 +16,7 @@ use roster_model::{ClientId, Config, Namespace, ServiceKey, Switches};
 use roster_runtime::Runtime;
 use roster_wire::{Compression, ContentForm, EncodedContent, EncodedList};
 
-use crate::Ops;
+use crate::{Ops, ai::AiOps};
 
 /// All services of a namespace, or of all namespaces.
 pub struct AllServices(pub Option<CompactString>);
@@ -37,6 +37,21 @@ impl Protected for AllServices {
 /// read.
 pub(super) fn tracked_views(runtime: &Runtime) -> &Views {
     runtime.reader().views()
+}
+
+/// The reads of the MCP and A2A registries, which check the permission for each config and service
+/// that they use.
+impl AiOps<'_> {
+    pub(crate) fn all_configs(self) -> Result<Configs, NodeError> {
+        self.runtime.reader().committed_configs()
+    }
+
+    pub(crate) fn unfiltered_view(
+        self,
+        key: &ServiceKey,
+    ) -> Result<Option<ServiceView>, NodeError> {
+        Ok(self.runtime.reader().service(key)?.map(|(_, view)| view))
+    }
 }
 
 impl Ops {

@@ -12,13 +12,14 @@
 //! Start in `request.rs`.
 //!
 //! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`,
-//!   and `error.rs` for refusals.
+//!   `ai.rs`, and `error.rs` for refusals.
 //! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has
 //!   Jackson's coercions, and `json_size.rs` tells what parsing will cost.
 //! - `envelope.rs` frames gRPC messages, and `gzip.rs` compresses the lists in them.
 //! - `proto.rs` has the protobuf messages, which are generated from `proto/`.
 //! - `peer/` has the messages between nodes, and `raft.rs` the encoding of Raft entries.
 
+mod ai;
 mod beat;
 pub mod compress;
 mod config;
@@ -41,6 +42,10 @@ mod service_metadata;
 mod setup;
 mod udp;
 
+pub use ai::{
+    AiRequest, MCP_VERSION_LABEL, McpSpecifications, Registration, SpecificationError,
+    agent_endpoint_label, agent_release, ai_response, is_remote, parse_specification,
+};
 pub use beat::{FullBeat, decode_beat};
 pub use config::{
     ConfigRequest, ContentForm, EncodedContent, ListenContext, changed_configs, config,
@@ -58,8 +63,8 @@ pub use request::{
 };
 pub use request_type::RequestType;
 pub use response::{
-    Body, batch_registered, deregistered, done, registered, server_check, service_list,
-    service_view,
+    Body, batch_registered, deregistered, done, fits_message, registered, server_check,
+    service_list, service_view,
 };
 pub use service_info::{
     EncodedList, HostJson, ServiceInfo, append_as_healthy, encode_host, room_for_hosts,

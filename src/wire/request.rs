@@ -7,7 +7,8 @@ use roster_model::{
 use serde::Deserialize;
 
 use crate::{
-    ConfigRequest, FuzzyWatchRequest, RequestError, RequestType, config, fuzzy_watch,
+    AiRequest, ConfigRequest, FuzzyWatchRequest, RequestError, RequestType, ai, config,
+    fuzzy_watch,
     instance::InstanceForm,
     json::{self, Object},
 };
@@ -54,6 +55,8 @@ pub enum Request {
     Config(ConfigRequest),
     /// Watch which services exist.
     Names(FuzzyWatchRequest),
+    /// Use the MCP registry or the A2A registry.
+    Ai(AiRequest),
     /// Legal, but of a feature that is not there.
     NotImplemented(RequestType),
 }
@@ -66,7 +69,8 @@ impl Request {
             | Request::PersistentInstance(_, PersistentInstanceOperation::Register(instance)) => {
                 std::slice::from_ref(&**instance)
             }
-            Request::Batch(_, content) => content.instances(),
+            Request::Batch(_, content)
+            | Request::Ai(AiRequest::RegisterAgentEndpoints(_, content)) => content.instances(),
             _ => &[],
         };
         instances
@@ -135,7 +139,10 @@ struct RequestForm {
 /// that clients get the same error. Only what the operation uses is checked, so an illegal instance
 /// can still be deregistered. Unsupported types give [`Request::NotImplemented`], not an error.
 pub fn decode(request: RequestType, body: &[u8]) -> Result<Request, RequestError> {
-    // Configs and fuzzy watches have their own forms. All other requests share one.
+    // The naming requests share one form. The others have their own.
+    if request.is_about_ai() {
+        return ai::decode(request, body);
+    }
     if request.is_about_configs() {
         return config::decode(request, body).map(Request::Config);
     }
@@ -348,10 +355,13 @@ fn check_clusters(list: &str) -> Result<(), RequestError> {
         .map_err(RequestError::param)
 }
 
-/// Whether the body of an `InstanceRequest` may be a deregistration, which load shedding must not
-/// refuse. This only searches for the name of the operation, which is much cheaper than decoding.
+/// Whether a request for an instance or an endpoint may be a deregistration, which load shedding
+/// must not refuse. This only searches for the name of the operation, which is much cheaper than
+/// decoding.
 pub fn may_deregister(body: &[u8]) -> bool {
-    str::from_utf8(body).is_ok_and(|body| body.contains("deregisterInstance"))
+    str::from_utf8(body).is_ok_and(|body| {
+        body.contains("deregisterInstance") || body.contains("deregisterEndpoint")
+    })
 }
 
 #[cfg(test)]

@@ -31,28 +31,35 @@ pub enum RequestType {
     ConfigRemove,
     /// Listen to configs, or do not listen any more.
     ConfigBatchListen,
+    /// Read an MCP server.
+    QueryMcpServer,
+    /// Add a version of an MCP server.
+    ReleaseMcpServer,
+    /// Register or deregister an endpoint of an MCP server.
+    McpServerEndpoint,
+    /// Read the card of an agent.
+    QueryAgentCard,
+    /// Add a version of an agent.
+    ReleaseAgentCard,
+    /// Register or deregister an endpoint of an agent.
+    AgentEndpoint,
+    /// Register several endpoints of an agent.
+    BatchAgentEndpoint,
     /// A type of another module or of a feature that is not there: its name and its response class.
     NotImplemented(&'static str, &'static str),
     /// A type that only servers send each other.
     ClusterOnly(&'static str),
 }
 
-/// The only type for locks. All other types that are not implemented belong to the AI registries.
+/// The only type for locks. All other types that are not implemented belong to AI features.
 const LOCK_REQUEST: &str = "LockOperationRequest";
 
 /// Types of clients that expect more than naming, each with the response class its SDK waits for.
 /// These are the classes of Java 3.3.0. After an `ErrorResponse` it would treat its connection as
 /// unhealthy.
-const NOT_IMPLEMENTED: [(&str, &str); 16] = [
+const NOT_IMPLEMENTED: [(&str, &str); 9] = [
     (LOCK_REQUEST, "LockOperationResponse"),
-    ("QueryMcpServerRequest", "QueryMcpServerResponse"),
-    ("ReleaseMcpServerRequest", "ReleaseMcpServerResponse"),
-    ("McpServerEndpointRequest", "McpServerEndpointResponse"),
-    ("QueryAgentCardRequest", "QueryAgentCardResponse"),
-    ("ReleaseAgentCardRequest", "ReleaseAgentCardResponse"),
-    ("AgentEndpointRequest", "AgentEndpointResponse"),
     ("QueryPromptRequest", "QueryPromptResponse"),
-    ("BatchAgentEndpointRequest", "AgentEndpointResponse"),
     ("AgentDiscoveryRpcRequest", "AgentDiscoveryResponse"),
     (
         "AgentEndpointRegisterRpcRequest",
@@ -79,7 +86,7 @@ const CLUSTER_ONLY: [&str; 5] = [
 
 impl RequestType {
     /// The types that this server performs.
-    pub const SERVED: [Self; 14] = [
+    pub const SERVED: [Self; 21] = [
         Self::Instance,
         Self::HealthCheck,
         Self::SubscribeService,
@@ -94,6 +101,13 @@ impl RequestType {
         Self::ConfigPublish,
         Self::ConfigRemove,
         Self::ConfigBatchListen,
+        Self::QueryMcpServer,
+        Self::ReleaseMcpServer,
+        Self::McpServerEndpoint,
+        Self::QueryAgentCard,
+        Self::ReleaseAgentCard,
+        Self::AgentEndpoint,
+        Self::BatchAgentEndpoint,
     ];
 
     /// The request type with this class name. `None` if the name is unknown.
@@ -116,6 +130,20 @@ impl RequestType {
         matches!(
             self,
             Self::ConfigQuery | Self::ConfigPublish | Self::ConfigRemove | Self::ConfigBatchListen
+        )
+    }
+
+    /// Whether the request is for the MCP registry or the A2A registry.
+    pub fn is_about_ai(self) -> bool {
+        matches!(
+            self,
+            Self::QueryMcpServer
+                | Self::ReleaseMcpServer
+                | Self::McpServerEndpoint
+                | Self::QueryAgentCard
+                | Self::ReleaseAgentCard
+                | Self::AgentEndpoint
+                | Self::BatchAgentEndpoint
         )
     }
 
@@ -154,6 +182,13 @@ impl RequestType {
                 "ConfigBatchListenRequest",
                 "ConfigChangeBatchListenResponse",
             ),
+            Self::QueryMcpServer => ("QueryMcpServerRequest", "QueryMcpServerResponse"),
+            Self::ReleaseMcpServer => ("ReleaseMcpServerRequest", "ReleaseMcpServerResponse"),
+            Self::McpServerEndpoint => ("McpServerEndpointRequest", "McpServerEndpointResponse"),
+            Self::QueryAgentCard => ("QueryAgentCardRequest", "QueryAgentCardResponse"),
+            Self::ReleaseAgentCard => ("ReleaseAgentCardRequest", "ReleaseAgentCardResponse"),
+            Self::AgentEndpoint => ("AgentEndpointRequest", "AgentEndpointResponse"),
+            Self::BatchAgentEndpoint => ("BatchAgentEndpointRequest", "AgentEndpointResponse"),
             Self::NotImplemented(request, response) => (request, response),
             Self::ClusterOnly(request) => (request, "ErrorResponse"),
         }

@@ -87,11 +87,16 @@ pub fn service_list(count: usize, names: &[impl AsRef<str>], limit: usize) -> Re
         service_names,
     });
 
-    if body.len() + ENVELOPE > limit {
-        Err(body.len())
-    } else {
+    if fits_message(&body, limit) {
         Ok(body)
+    } else {
+        Err(body.len())
     }
+}
+
+/// Whether a response with this body fits into a gRPC message of `limit` bytes.
+pub fn fits_message(body: &Body, limit: usize) -> bool {
+    body.len() + ENVELOPE <= limit
 }
 
 /// The success response with the instance list of a service. `message` is `None` for a query, and

@@ -10,6 +10,7 @@
     reason = "it prints reports for developers"
 )]
 
+mod ai;
 mod any_node;
 mod backup;
 mod certificates;

@@ -173,17 +173,26 @@ async fn over_grpc_the_setting_opens_its_namespaces_but_no_change_of_a_config() 
         for namespace in ["dev", "public"] {
             let change = match kind {
                 RequestType::BatchInstance => "batchRegisterInstance",
+                _ if kind.is_about_ai() => "registerEndpoint",
                 _ => "registerInstance",
             };
+            let endpoint = json!({"address": "127.0.0.5", "port": 80, "version": "1"});
             let body = json!({
                 "namespace": namespace, "groupName": "g", "serviceName": kind.name(),
                 "type": change, "instance": instance(80), "instances": [instance(80)],
                 "subscribe": true, "pageNo": 1, "pageSize": 9,
                 "tenant": namespace, "group": "g", "dataId": "a", "content": "x",
                 "watchType": "WATCH", "groupKeyPattern": format!("{namespace}>>*>>*"),
+                "namespaceId": namespace, "mcpName": "a", "address": "127.0.0.5", "port": 80,
+                "serverSpecification": {"name": "a", "version": "1"},
+                "agentName": "a", "agentCard": {"name": "a", "version": "1"},
+                "endpoint": endpoint, "endpoints": [endpoint],
             });
             let is_refused = match kind {
-                RequestType::ConfigPublish | RequestType::ConfigRemove => true,
+                RequestType::ConfigPublish
+                | RequestType::ConfigRemove
+                | RequestType::ReleaseMcpServer
+                | RequestType::ReleaseAgentCard => true,
                 // These name no data, or leave out what the caller may not read.
                 RequestType::HealthCheck
                 | RequestType::ServerCheck

@@ -8,7 +8,7 @@ use crate::support::{
     encoded, until,
 };
 
-const PAGES: [&str; 24] = [
+const PAGES: [&str; 25] = [
     "/console/",
     "/console/services",
     "/console/service?service=orders",
@@ -26,6 +26,7 @@ const PAGES: [&str; 24] = [
     "/console/configs/change?action=clone&ids=REVISION",
     "/console/service/settings?service=orders",
     "/console/service/change?service=orders&action=metadata&instance=10.0.0.1:80/DEFAULT",
+    "/console/ai",
     "/console/cluster",
     "/console/problems",
     "/console/namespaces",

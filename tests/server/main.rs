@@ -6,6 +6,7 @@
 
 #![allow(clippy::print_stdout, reason = "it prints reports for developers")]
 
+mod ai;
 mod anonymous;
 mod audit;
 mod auth;

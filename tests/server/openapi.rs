@@ -17,7 +17,7 @@ use crate::support::{
 
 const ANSWERS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/native-api/examples.json");
 /// Members whose values differ between runs.
-const VOLATILE: [&str; 16] = [
+const VOLATILE: [&str; 19] = [
     "lisentersGroupkeyStatus",
     "listenersStatus",
     "createTime",
@@ -34,6 +34,9 @@ const VOLATILE: [&str; 16] = [
     "load",
     "mem",
     "namespaceCreated",
+    "release_date",
+    "createdAt",
+    "updatedAt",
 ];
 
 #[tokio::test]
@@ -428,6 +431,9 @@ fn steady(value: Value) -> Value {
                     (true, Value::Number(_)) => json!(1_700_000_000_000_u64),
                     (true, Value::String(_)) if name.ends_with("Time") => {
                         json!("2023-11-14T22:13:20.000+00:00")
+                    }
+                    (true, Value::String(_)) if name.ends_with("_date") || name.ends_with("At") => {
+                        json!("2023-11-14T22:13:20Z")
                     }
                     (true, Value::String(_)) => json!("eyJhbGciOiJIUzI1NiJ9.…"),
                     (true, Value::Object(_)) => json!({}),

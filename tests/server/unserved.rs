@@ -1,4 +1,4 @@
-//! Clients of the features that Roster does not have: locks, and the AI registries of Nacos 3.
+//! Clients of the features that Roster does not have: locks, prompts, skills and drafts.
 
 use crate::support::{EmbeddedNode, HttpRequest, Node, SETUP, Session, parsed};
 
@@ -20,7 +20,7 @@ fn names(problems: &[String], client: &str, feature: &str) -> bool {
         .any(|problem| problem.contains(client) && problem.contains(feature))
 }
 
-/// nacos-mcp-router 0.2.2 begins with the first path. To it, a 404 means an unknown MCP server.
+/// To the clients of these APIs, a 404 means that an entry does not exist.
 #[tokio::test]
 async fn the_http_apis_for_ai_say_that_they_are_not_served() {
     let node = EmbeddedNode::start().await;
@@ -28,8 +28,8 @@ async fn the_http_apis_for_ai_say_that_they_are_not_served() {
     assert!(problems(&node).await.is_empty());
 
     for (method, path) in [
-        ("GET", "/nacos/v3/admin/ai/mcp/list?pageNo=1"),
-        ("POST", "/nacos/v3/admin/ai/a2a"),
+        ("GET", "/nacos/v3/admin/ai/prompt/list?pageNo=1"),
+        ("POST", "/nacos/v3/admin/ai/mcp/draft"),
         ("GET", "/nacos/v3/client/ai/skills?name=a"),
         ("DELETE", "/v3/console/ai/mcp"),
     ] {
@@ -44,7 +44,7 @@ async fn the_http_apis_for_ai_say_that_they_are_not_served() {
 
     let problems = problems(&node).await;
     assert_eq!(problems.len(), 1, "{problems:?}");
-    assert!(names(&problems, "127.0.0.1 (router/0.2.2)", "MCP"));
+    assert!(names(&problems, "127.0.0.1 (router/0.2.2)", "prompts"));
     node.stop().await;
 }
 
@@ -56,7 +56,7 @@ async fn doctor_names_a_client_that_only_connects_for_such_a_feature() {
     let _naming = Session::connect(&node).await;
     assert!(problems(&node).await.is_empty());
 
-    for (module, feature) in [("lock", "locks"), ("ai", "MCP")] {
+    for (module, is_named) in [("ai", false), ("lock", true)] {
         let agent = format!("for-{module}:v1");
         let setup = SETUP
             .replace("naming", module)
@@ -65,7 +65,11 @@ async fn doctor_names_a_client_that_only_connects_for_such_a_feature() {
         node.until(|node| node.server().connections().len() == 1)
             .await;
 
-        assert!(names(&problems(&node).await, &agent, feature), "{module}");
+        assert_eq!(
+            names(&problems(&node).await, &agent, ""),
+            is_named,
+            "{module}"
+        );
     }
     node.stop().await;
 }
@@ -77,7 +81,7 @@ async fn doctor_names_a_client_that_sends_such_a_request() {
 
     for (kind, feature) in [
         ("LockOperationRequest", "locks"),
-        ("QueryMcpServerRequest", "MCP"),
+        ("QueryPromptRequest", "prompts"),
     ] {
         assert!(!names(&problems(&node).await, "Raw-Client:v1", feature));
         let answer = session.client.call(kind, "{}").await.expect("answered");

@@ -187,6 +187,11 @@ fn cases(issuer: &str) -> Vec<Case> {
     const V2: &[&str] = &["naming/v2 127.0.0.5:1"];
     const HOST: &[&str] = &["public:*:naming/* 127.0.0.5"];
     const BOB: &[&str] = &["user bob"];
+    const MCP_SERVER: &[&str] = &[
+        "public:mcp-server-versions:config/b647fd62-c754-3cff-8bcb-03cfb858071a-mcp-versions.json",
+        "public:mcp-server:config/b647fd62-c754-3cff-8bcb-03cfb858071a-1-mcp-server.json",
+    ];
+    const AGENT: &[&str] = &["public:agent-version:config/a-1", "public:agent:config/a"];
     const BATCH: &[&str] = &["public:batch:config/a", "public:batch:config/b"];
 
     vec![
@@ -241,6 +246,14 @@ fn cases(issuer: &str) -> Vec<Case> {
         case(native("configs/apply", &json!({"publish": [declared("a"), declared("b")], "forceConflicts": true})), "applyConfigs", BATCH),
         case(native("configs/revert", &json!({})), "revertConfigs", BATCH),
         case(http("DELETE /nacos/v3/admin/cs/config/batch?ids=IDS"), "removeConfigs", BATCH),
+
+        // The MCP and A2A registries.
+        case(http("POST /nacos/v3/admin/ai/mcp?mcpName=m&serverSpecification=%7B%22protocol%22:%22stdio%22,%22version%22:%221%22%7D"), "releaseMcpServer", MCP_SERVER),
+        case(http("DELETE /nacos/v3/admin/ai/mcp?mcpName=m"), "deleteMcpServer", MCP_SERVER),
+        case(Way::Grpc("ReleaseMcpServerRequest", json!({"serverSpecification": {"name": "m", "version": "1"}})), "releaseMcpServer", MCP_SERVER),
+        case(http("POST /nacos/v3/admin/ai/a2a?agentName=a&agentCard=%7B%22version%22:%221%22%7D"), "releaseAgentCard", AGENT),
+        case(http("DELETE /nacos/v3/admin/ai/a2a?agentName=a"), "deleteAgent", AGENT),
+        case(Way::Grpc("ReleaseAgentCardRequest", json!({"agentCard": {"name": "a", "version": "1"}})), "releaseAgentCard", AGENT),
 
         // A restore has each kind of value that belongs to a namespace.
         case(
@@ -458,7 +471,7 @@ impl Consensus for FadingGroup {
     }
 }
 
-/// A request over gRPC makes only one change, so it cannot fail halfway.
+/// Over gRPC only a release makes several changes, and it shares its code with HTTP.
 #[tokio::test]
 async fn a_write_gets_503_only_if_nothing_has_changed_and_504_after_a_part() {
     let fading = OnceLock::new();

@@ -10,6 +10,7 @@
 //! - `check.rs` answers the commands of the operator. It changes nothing.
 
 mod accounts;
+mod agents;
 mod catalog;
 pub mod check;
 pub mod clients;

@@ -113,6 +113,10 @@ impl OperationId {
                 | Self::ListenToConfigs
                 | Self::PublishConfig
                 | Self::RemoveConfig
+                | Self::GetMcpServer
+                | Self::ReleaseMcpServer
+                | Self::GetAgentCard
+                | Self::ReleaseAgentCard
         )
     }
 }

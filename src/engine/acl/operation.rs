@@ -18,6 +18,8 @@ pub enum Scope {
     /// Any number of configs. Each needs its permission. A list leaves out what the user may not
     /// read.
     Configs,
+    /// The configs of an MCP server or an agent, and the service with its endpoints.
+    Entry,
 }
 
 /// Who may perform an operation.
@@ -49,12 +51,14 @@ impl Need {
             Self::Read(Scope::Everything) => "read everything",
             Self::Read(Scope::Config) => "read config",
             Self::Read(Scope::Configs) => "read each config",
+            Self::Read(Scope::Entry) => "read entry",
             Self::Write(Scope::Service) => "write service",
             Self::Write(Scope::Group) => "write group",
             Self::Write(Scope::Namespace) => "write namespace",
             Self::Write(Scope::Everything) => "write everything",
             Self::Write(Scope::Config) => "write config",
             Self::Write(Scope::Configs) => "write each config",
+            Self::Write(Scope::Entry) => "write entry",
             Self::OwnAccount => "own account",
             Self::Admin => "admin",
         }
@@ -99,7 +103,7 @@ macro_rules! operations {
             /// Who may perform it.
             pub const fn need(self) -> Need {
                 use Need::{Admin, Login, Nothing, OwnAccount, Read, Write};
-                use Scope::{Config, Configs, Everything, Group, Namespace, Service};
+                use Scope::{Config, Configs, Entry, Everything, Group, Namespace, Service};
                 match self { $(Self::$id => $need,)* }
             }
 
@@ -241,7 +245,7 @@ operations! {
     SetLogLevel "setLogLevel" Admin, Audited;
     /// Returns the configuration of the server.
     GetServerState "getServerState" Nothing;
-    /// Says that this server has none of the AI registries of Nacos 3.
+    /// Says which AI features of Nacos 3 this server has.
     GetAiCapabilities "getAiCapabilities" Nothing;
     /// Returns the announcement that the console shows.
     GetAnnouncement "getAnnouncement" Nothing;
@@ -375,6 +379,24 @@ operations! {
     ListConfigVersions "listConfigVersions" Read(Config);
     /// Gives a config the text of a former version.
     RestoreConfig "restoreConfig" Write(Config), Audited;
+    /// Returns a version of an MCP server, with its tools and endpoints.
+    GetMcpServer "getMcpServer" Read(Entry);
+    /// Lists the MCP servers of a namespace. Those that the user may not read are left out.
+    ListMcpServers "listMcpServers" Login;
+    /// Creates an MCP server, or stores a version of it.
+    ReleaseMcpServer "releaseMcpServer" Write(Entry), Audited;
+    /// Deletes an MCP server, or one of its versions.
+    DeleteMcpServer "deleteMcpServer" Write(Entry), Audited;
+    /// Returns a version of an agent's card, with its endpoints.
+    GetAgentCard "getAgentCard" Read(Entry);
+    /// Lists the agents of a namespace. Those that the user may not read are left out.
+    ListAgents "listAgents" Login;
+    /// Lists the versions of an agent.
+    ListAgentVersions "listAgentVersions" Read(Entry);
+    /// Creates an agent, or stores a version of its card.
+    ReleaseAgentCard "releaseAgentCard" Write(Entry), Audited;
+    /// Deletes an agent, or one of its versions.
+    DeleteAgent "deleteAgent" Write(Entry), Audited;
     /// Returns the metrics of the node for Prometheus.
     GetMetricsPage "getMetricsPage" Nothing;
     /// Lists the pages below `/actuator`.

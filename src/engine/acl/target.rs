@@ -5,7 +5,7 @@ use std::{fmt, slice};
 
 use compact_str::CompactString;
 use roster_model::{ConfigKey, HostKey, Instance, ResourceKind, ServiceKey, WatchedName};
-use roster_wire::{ConfigRequest, InstanceOperation, Request};
+use roster_wire::{AiRequest, ConfigRequest, InstanceOperation, Request};
 
 use super::OperationId;
 
@@ -216,6 +216,16 @@ impl Protected for Request {
             | Self::List { group: service, .. } => service.target(),
             Self::Config(ConfigRequest::Query { key, .. }) => key.target(),
             Self::Config(ConfigRequest::Change(operation)) => operation.key().target(),
+            Self::Ai(
+                AiRequest::Query { name, .. }
+                | AiRequest::RegisterMcpEndpoint { name, .. }
+                | AiRequest::DeregisterMcpEndpoint { name, .. },
+            ) => name.key().index().target(),
+            Self::Ai(AiRequest::Release(release)) => release.name.key().index().target(),
+            Self::Ai(
+                AiRequest::RegisterAgentEndpoints(service, _)
+                | AiRequest::DeregisterAgentEndpoints(service, _),
+            ) => service.target(),
             // These need no permission for a service or config: their answers contain none, or
             // leave out what the user may not read.
             Self::Subscribe {

@@ -298,6 +298,25 @@ impl Configs {
         all.take_while(move |config| config.key.namespace == namespace)
     }
 
+    /// The configs of a group, in the order of their names.
+    pub fn of_group<'a>(
+        &'a self,
+        namespace: &str,
+        group: &str,
+    ) -> impl Iterator<Item = &'a Config> + use<'a> {
+        let first = ConfigKey {
+            group: group.into(),
+            ..ConfigKey::first(namespace)
+        };
+        let all = self
+            .current
+            .range(first.clone()..)
+            .map(|(_, config)| &**config);
+        all.take_while(move |config| {
+            config.key.namespace == first.namespace && config.key.group == first.group
+        })
+    }
+
     /// All versions of a config and of its gray releases, the newest first, each with the change
     /// that ended it (`None` for a current version). A removed config still has its former
     /// versions.

@@ -555,3 +555,16 @@ period-start = From
 period-end = Until
 record-only = without details
 last-week = Last week
+
+## MCP servers and agents
+
+ai-registries = MCP and agents
+mcp-server = MCP server
+a2a-agent = Agent
+mcp-tools = Tools
+agent-skills = Skills
+latest-version = latest
+live-endpoints = Endpoints
+no-endpoints = None
+no-ai-entries = No MCP server or agent was found
+no-ai-entries-hint = Try another namespace. Only entries that you may read are listed.

@@ -555,3 +555,16 @@ period-start = 开始时间
 period-end = 结束时间
 record-only = 无详情
 last-week = 最近一周
+
+## MCP servers and agents
+
+ai-registries = MCP 与智能体
+mcp-server = MCP 服务
+a2a-agent = 智能体
+mcp-tools = 工具
+agent-skills = 技能
+latest-version = 最新
+live-endpoints = 端点
+no-endpoints = 无
+no-ai-entries = 没有找到 MCP 服务或智能体
+no-ai-entries-hint = 请换一个命名空间。这里只列出您有权读取的条目。

@@ -635,7 +635,7 @@ fn report_unserved(language: Language, client: &UnservedClient) -> Finding {
     let (host, program) = describe_client(&client.attributes, client.address);
     let problem = match client.feature {
         UnservedFeature::Locks => phrase!(language, "client-uses-locks", host, program),
-        UnservedFeature::AiRegistries => phrase!(language, "client-uses-ai", host, program),
+        UnservedFeature::AiFeatures => phrase!(language, "client-uses-ai", host, program),
     };
     let advice = phrase!(language, "keep-nacos-for-feature");
     Finding::warning(FindingKind::NotServed, problem, advice)

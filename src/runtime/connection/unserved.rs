@@ -18,18 +18,14 @@ const MAX_PER_SOURCE: usize = 8;
 pub enum UnservedFeature {
     /// Distributed locks.
     Locks,
-    /// The registries for MCP servers, agents, prompts and skills.
-    AiRegistries,
+    /// The AI features other than the MCP and A2A registries, such as prompts and skills.
+    AiFeatures,
 }
 
 impl UnservedFeature {
     /// The feature for which an SDK opens a connection with this value of the label `module`.
     pub(super) fn of_module(module: &str) -> Option<Self> {
-        match module {
-            "lock" => Some(Self::Locks),
-            "ai" => Some(Self::AiRegistries),
-            _ => None,
-        }
+        (module == "lock").then_some(Self::Locks)
     }
 }
 

@@ -100,7 +100,7 @@ impl GrpcSeries {
 
 /// Request types with their own metrics. All others are counted as `other`, because clients choose
 /// their names.
-const TYPES: [RequestType; 12] = [
+const TYPES: [RequestType; 19] = [
     RequestType::ServerCheck,
     RequestType::HealthCheck,
     RequestType::Instance,
@@ -113,6 +113,13 @@ const TYPES: [RequestType; 12] = [
     RequestType::ConfigPublish,
     RequestType::ConfigRemove,
     RequestType::ConfigBatchListen,
+    RequestType::QueryMcpServer,
+    RequestType::ReleaseMcpServer,
+    RequestType::McpServerEndpoint,
+    RequestType::QueryAgentCard,
+    RequestType::ReleaseAgentCard,
+    RequestType::AgentEndpoint,
+    RequestType::BatchAgentEndpoint,
 ];
 
 impl Metrics {

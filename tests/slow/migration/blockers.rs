@@ -56,6 +56,35 @@ async fn finish_names_what_only_nacos_has() {
 }
 
 #[tokio::test]
+async fn finish_names_the_agents_whose_cards_are_not_in_configs() {
+    with_versions(
+        ["3.1.1", "3.3.0"],
+        &[],
+        async |Sides {
+                   nacos, node, cli, ..
+               }| {
+            let agent = |name| json!({"name": name, "versionDetails": [{"version": "1"}]});
+            nacos.change(|state| {
+                let json = json!({"type": "json"});
+                state.publish("/agent/kept", &agent("kept").to_string(), &json);
+                state.publish("/agent-version/kept-1", r#"{"url":"http://kept"}"#, &json);
+                state.agents = vec![agent("kept"), agent("lost")];
+            });
+            let warning = "the agent lost in the namespace public cannot move";
+            cli.ok("migrate start URL", &[]).await;
+            cli.status_says(warning).await;
+            cli.refused("migrate finish", warning).await;
+
+            nacos.state().agents.pop();
+            cli.until("migrate finish", "finished").await;
+            let card = node.get("/nacos/v3/admin/ai/a2a?agentName=kept").await;
+            assert_eq!(card["data"]["url"], "http://kept");
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
 async fn a_beta_that_waits_for_its_config_blocks_finish() {
     with_both_versions(&[], async |Sides { nacos, cli, .. }| {
         nacos.state().publish("app", "first", &Value::Null);

@@ -13,8 +13,8 @@ use roster_model::{
 };
 use roster_wire as wire;
 use roster_wire::{
-    ConfigRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError,
-    RequestType, ServiceInfo, proto::Payload,
+    AiRequest, ConfigRequest, InstanceOperation, PersistentInstanceOperation, Request,
+    RequestError, RequestType, ServiceInfo, proto::Payload,
 };
 use serde_json::Value;
 
@@ -176,6 +176,7 @@ fn assert_accepted(request: &Request) {
             );
         }
         Request::Config(request) => about_configs(request),
+        Request::Ai(request) => about_ai(request),
         Request::Names(request) => {
             assert!(request.pattern.text.len() <= limits::PATTERN, "{request:?}");
             for name in request.watch.iter().flat_map(|watch| &watch.known) {
@@ -184,6 +185,26 @@ fn assert_accepted(request: &Request) {
                     WatchedName::Config(key) => config(key),
                 }
             }
+        }
+    }
+}
+
+fn about_ai(request: &AiRequest) {
+    match request {
+        AiRequest::Query { name, .. } => config(&name.key().index()),
+        AiRequest::Release(release) => {
+            let key = release.name.key();
+            config(&key.index());
+            config(&key.part(key.kind.main_part(), &release.version));
+            assert_named(&release.name.own_service(&release.version));
+        }
+        AiRequest::RegisterMcpEndpoint { instance, .. }
+        | AiRequest::DeregisterMcpEndpoint { instance, .. }
+        | AiRequest::DeregisterAgentEndpoints(_, instance) => assert_legal(instance),
+        AiRequest::RegisterAgentEndpoints(service, content) => {
+            assert_named(service);
+            content.instances().iter().for_each(assert_legal);
+            assert_shown(service, content.instances());
         }
     }
 }

@@ -50,6 +50,14 @@ pub const SAMPLES: &[(&str, &str)] = &[
         "ConfigQueryRequest",
         r#"{"headers":{},"dataId":"x","group":"g","tenant":"","module":"config"}"#,
     ),
+    (
+        "ReleaseMcpServerRequest",
+        r#"{"headers":{},"namespaceId":"public","mcpName":"forecast","serverSpecification":{"name":"forecast","protocol":"mcp-sse","versionDetail":{"version":"1.0.0"},"remoteServerConfig":{"exportPath":"/sse"}},"toolSpecification":{"tools":[]},"endpointSpecification":{"type":"DIRECT","data":{"address":"127.0.0.9","port":"8000"}},"module":"ai"}"#,
+    ),
+    (
+        "BatchAgentEndpointRequest",
+        r#"{"headers":{},"namespaceId":"public","agentName":"planner","type":"batchRegisterEndpoint","endpoints":[{"address":"127.0.0.7","port":9000,"version":"1.0.0","transport":"JSONRPC","path":"","supportTls":false}],"module":"ai"}"#,
+    ),
 ];
 
 const REGISTER_JAVA: &str = r#"{"headers":{},"namespace":"public","serviceName":"orders","groupName":"DEFAULT_GROUP","type":"registerInstance","instance":{"ip":"10.1.2.3","port":8080,"weight":1.0,"healthy":true,"enabled":true,"ephemeral":true,"metadata":{"zone":"a","version":"1.4.2"},"instanceHeartBeatInterval":5000,"instanceHeartBeatTimeOut":15000,"ipDeleteTimeout":30000,"instanceIdGenerator":"simple"},"module":"naming"}"#;

@@ -8,7 +8,7 @@ use roster_model::{Sdk, limits};
 use roster_runtime::{Quoted, connection::Connection};
 use roster_wire as wire;
 use roster_wire::{
-    InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
+    AiRequest, InstanceOperation, PersistentInstanceOperation, Request, RequestError, RequestType,
 };
 
 /// Decodes a request and checks its sender's permission. To save work, an unauthenticated request
@@ -26,9 +26,8 @@ pub(crate) fn authorize(
     // These requests share their type with their opposites. Only the body tells them apart.
     let operation = match &request {
         Request::Instance(_, InstanceOperation::Deregister(_))
-        | Request::PersistentInstance(_, PersistentInstanceOperation::Deregister { .. }) => {
-            OperationId::DeregisterInstance
-        }
+        | Request::PersistentInstance(_, PersistentInstanceOperation::Deregister { .. })
+        | Request::Ai(AiRequest::DeregisterAgentEndpoints(..)) => OperationId::DeregisterInstance,
         Request::Subscribe {
             subscribe: false, ..
         } => OperationId::Unsubscribe,
@@ -70,9 +69,11 @@ fn require_login(principal: &Principal, kind: RequestType, body: &[u8]) -> Resul
 /// as the public `IsLive`.
 fn operation(kind: RequestType) -> OperationId {
     match kind {
-        RequestType::Instance | RequestType::BatchInstance | RequestType::PersistentInstance => {
-            OperationId::RegisterInstance
-        }
+        RequestType::Instance
+        | RequestType::BatchInstance
+        | RequestType::PersistentInstance
+        | RequestType::AgentEndpoint
+        | RequestType::BatchAgentEndpoint => OperationId::RegisterInstance,
         RequestType::SubscribeService => OperationId::Subscribe,
         RequestType::ServiceQuery => OperationId::ListInstances,
         RequestType::ServiceList => OperationId::ListServiceNames,
@@ -83,6 +84,11 @@ fn operation(kind: RequestType) -> OperationId {
         RequestType::ConfigBatchListen | RequestType::ConfigFuzzyWatch => {
             OperationId::ListenToConfigs
         }
+        // The entry names the service of an endpoint. The handler checks the permission for that.
+        RequestType::QueryMcpServer | RequestType::McpServerEndpoint => OperationId::GetMcpServer,
+        RequestType::ReleaseMcpServer => OperationId::ReleaseMcpServer,
+        RequestType::QueryAgentCard => OperationId::GetAgentCard,
+        RequestType::ReleaseAgentCard => OperationId::ReleaseAgentCard,
         RequestType::ServerCheck
         | RequestType::HealthCheck
         | RequestType::NotImplemented(..)

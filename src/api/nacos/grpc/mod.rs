@@ -4,6 +4,7 @@
 //! An error of a request is a normal response with an error code, as Nacos clients expect, and not
 //! a gRPC error. `wire` decides which requests are valid, and the node decides what they do.
 
+mod ai;
 mod authorization;
 mod codec;
 mod configs;

@@ -11,8 +11,8 @@ use roster_engine::{
     registry::Selection,
 };
 use roster_model::{
-    Action, CONSISTENCY, ClusterFilter, Consistency, PersistentOperation, Proposal, Published,
-    RegistryError, ServiceKey,
+    Action, CONSISTENCY, ClusterFilter, Consistency, Instance, PersistentOperation, Proposal,
+    Published, RegistryError, ServiceKey, limits,
 };
 use roster_runtime::{
     QuotaKey, Runtime,
@@ -21,8 +21,9 @@ use roster_runtime::{
 };
 use roster_wire as wire;
 use roster_wire::{
-    Body, BodyParts, Compression, InstanceOperation, JsonSize, PersistentInstanceOperation,
-    RequestError, RequestType, ResponseShape, ServiceInfo, proto::Payload,
+    AiRequest, Body, BodyParts, Compression, InstanceOperation, JsonSize,
+    PersistentInstanceOperation, RequestError, RequestType, ResponseShape, ServiceInfo,
+    proto::Payload,
 };
 use serde_json::json;
 use tokio::time::Instant;
@@ -34,7 +35,7 @@ use crate::nacos::grpc::{authorization, status};
 const APP: &str = "app";
 
 /// The program of a client in the audit trail.
-const AGENT: &str = "gRPC";
+pub(super) const AGENT: &str = "gRPC";
 
 /// A body of up to so many bytes cannot become large. Most are that short, and are not scanned.
 const SHORT_BODY_BYTES: usize = 1024;
@@ -108,7 +109,8 @@ impl UnaryService {
             compression,
         };
         charge_connection(connection, &principal, || is_permitted_user(&principal));
-        let memory = memory.and_then(|arrived| reserve_decoded(arrived, body_of(payload), &caller));
+        let memory =
+            memory.and_then(|arrived| reserve_decoded(arrived, kind, body_of(payload), &caller));
         let mut answer = if let Err(error) = memory {
             Err(overloaded(kind, connection, error))
         } else if let Some(kind) = kind {
@@ -370,20 +372,7 @@ impl UnaryService {
                 wire::batch_registered()
             }
             wire::Request::Instance(service, InstanceOperation::Deregister(instance)) => {
-                let reply = self
-                    .write(connection, service.clone(), WriteOperation::Deregister)
-                    .await?;
-                // This connection had not registered the instance. The client may have done so
-                // before it reconnected, and then a lease still holds the instance.
-                if let Reply::Deregistered(false) = reply
-                    && let Some(instance) = instance
-                {
-                    self.handle(Input::DeregisterHeld {
-                        client: connection.id().clone(),
-                        service,
-                        instance,
-                    })?;
-                }
+                self.deregister(connection, service, instance).await?;
                 wire::deregistered()
             }
             wire::Request::PersistentInstance(service, operation) => {
@@ -422,11 +411,12 @@ impl UnaryService {
             wire::Request::Names(request) => {
                 Box::pin(self.fuzzy_watch(request, connection, principal)).await?
             }
+            wire::Request::Ai(request) => Box::pin(self.ai(request, connection, principal)).await?,
             wire::Request::NotImplemented(kind) => {
                 let feature = if kind.is_about_locks() {
                     UnservedFeature::Locks
                 } else {
-                    UnservedFeature::AiRegistries
+                    UnservedFeature::AiFeatures
                 };
                 self.connections.record_unserved(connection, feature);
 
@@ -592,7 +582,7 @@ impl UnaryService {
     /// Changes the ephemeral instances that this connection publishes for a service. After a pause
     /// of the node, it first waits until the client has shown that it is still connected, because
     /// the request may be stale.
-    async fn write(
+    pub(super) async fn write(
         &self,
         connection: &Connection,
         service: ServiceKey,
@@ -603,6 +593,30 @@ impl UnaryService {
             .write(connection, input)
             .await
             .map_err(|rejection| refusal(&rejection))
+    }
+
+    /// Removes what this connection publishes for a service. `instance` is what the request names.
+    pub(super) async fn deregister(
+        &self,
+        connection: &Connection,
+        service: ServiceKey,
+        instance: Option<Box<Instance>>,
+    ) -> Result<(), RequestError> {
+        let reply = self
+            .write(connection, service.clone(), WriteOperation::Deregister)
+            .await?;
+        // This connection had not registered the instance. The client may have done so before it
+        // reconnected, and then a lease still holds the instance.
+        if let Reply::Deregistered(false) = reply
+            && let Some(instance) = instance
+        {
+            self.handle(Input::DeregisterHeld {
+                client: connection.id().clone(),
+                service,
+                instance,
+            })?;
+        }
+        Ok(())
     }
 
     /// Passes an input to the engine, and converts its error to a Nacos error.
@@ -645,6 +659,9 @@ fn needs_connection(request: &wire::Request) -> bool {
                 ..
             }
             | wire::Request::Config(wire::ConfigRequest::Listen(_))
+            | wire::Request::Ai(
+                AiRequest::RegisterMcpEndpoint { .. } | AiRequest::RegisterAgentEndpoints(..)
+            )
     )
 }
 
@@ -652,6 +669,7 @@ fn needs_connection(request: &wire::Request) -> bool {
 /// `body`. The sender is known by now, and its own share pays for both.
 fn reserve_decoded(
     arrived: Reservation,
+    kind: Option<RequestType>,
     body: &[u8],
     caller: &GrpcCaller<'_>,
 ) -> Result<Reservation, BudgetError> {
@@ -665,7 +683,13 @@ fn reserve_decoded(
     }
 
     let message_bytes = arrived.bytes().max(body.len());
-    let decoded_bytes = body.len() + JsonSize::of(body).request_bytes();
+    let size = JsonSize::of(body);
+    let decoded_bytes = if kind.is_some_and(RequestType::is_about_ai) {
+        // A specification stays a tree, of which a release makes a copy. A larger one is not parsed.
+        2 * (body.len() + size.tree_bytes().min(limits::JSON_TREE_BYTES))
+    } else {
+        body.len() + size.request_bytes()
+    };
     drop(arrived);
 
     let mut reservation = Reservation::default();
@@ -719,8 +743,12 @@ fn overloaded(
 /// Whether an SDK must repeat this request over each new connection.
 fn is_redone(kind: RequestType, body: &[u8]) -> bool {
     match kind {
-        RequestType::Instance => !wire::may_deregister(body),
-        RequestType::BatchInstance | RequestType::SubscribeService => true,
+        RequestType::Instance | RequestType::McpServerEndpoint | RequestType::AgentEndpoint => {
+            !wire::may_deregister(body)
+        }
+        RequestType::BatchInstance
+        | RequestType::BatchAgentEndpoint
+        | RequestType::SubscribeService => true,
         _ => false,
     }
 }

@@ -7,6 +7,7 @@
 //! becomes the same input of the node as one over gRPC, for the client `ip:port`.
 
 mod accounts;
+mod ai;
 mod answer;
 mod beat;
 mod call;
@@ -59,7 +60,7 @@ use crate::http::{
 };
 
 /// The routes of all operations, by file.
-const AREAS: [&[Route]; 19] = [
+const AREAS: [&[Route]; 20] = [
     instance::ROUTES,
     beat::ROUTES,
     instance_update::ROUTES,
@@ -79,6 +80,7 @@ const AREAS: [&[Route]; 19] = [
     legacy_lists::ROUTES,
     prometheus::ROUTES,
     config::ROUTES,
+    ai::ROUTES,
 ];
 
 /// The routes of all operations.
@@ -173,8 +175,8 @@ async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnsw
     }
 }
 
-/// The response for an unknown path: status 501 in the v1 naming API and for the AI registries,
-/// and 404 elsewhere.
+/// The response for an unknown path: status 501 in the v1 naming API and for the AI features
+/// that are not served, and 404 elsewhere.
 pub(crate) fn unknown(api: &Api, request: &Request) -> Response {
     let uri = request.uri();
     if is_v1(api, uri) {

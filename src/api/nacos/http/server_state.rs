@@ -32,7 +32,7 @@ pub(super) const ROUTES: &[Route] = &[
 /// Without this answer, Java 3.3.0 reports a network problem instead of a missing feature.
 const AI_CAPABILITIES: Operation = Operation::new(OperationId::GetAiCapabilities, |_| {
     let capabilities =
-        json!({"radV1": false, "mcp": false, "skill": false, "prompt": false, "agentSpec": false});
+        json!({"radV1": false, "mcp": true, "skill": false, "prompt": false, "agentSpec": false});
     Ok(NacosAnswer::json(
         &json!({"schemaVersion": 1, "capabilities": capabilities}),
     ))

@@ -1,4 +1,4 @@
-//! The HTTP APIs of the AI registries of Nacos 3, which Roster does not have.
+//! The HTTP APIs of the AI features of Nacos 3 that Roster does not have.
 
 use axum::{http::StatusCode, response::Response};
 use roster_model::Attributes;
@@ -9,8 +9,8 @@ use crate::http::{Api, ClientAddress, Request, agent, enveloped};
 /// The beginnings of their paths.
 const AI_PATHS: [&str; 3] = ["/v3/client/ai/", "/v3/admin/ai/", "/v3/console/ai/"];
 
-const NOT_SERVED: &str = "Roster does not serve the AI registries of Nacos 3 (MCP servers, agents, \
-                          prompts and skills); keep a Nacos for them";
+const NOT_SERVED: &str = "Roster does not serve this AI API of Nacos 3. It serves only \
+                          /v3/admin/ai/mcp and /v3/admin/ai/a2a; keep a Nacos for the rest";
 
 /// The response to a request for one of these APIs, whose sender is remembered for `roster doctor`.
 /// The status is 501, because to their clients 404 means that the named entry does not exist.
@@ -24,7 +24,7 @@ pub(super) fn refusal(api: &Api, request: &Request) -> Option<Response> {
     }
 
     api.connections.unserved().record(UnservedClient {
-        feature: UnservedFeature::AiRegistries,
+        feature: UnservedFeature::AiFeatures,
         address: ClientAddress::of(request.extensions()),
         attributes: Attributes::new(agent(request.headers()), ""),
         connection: None,

@@ -220,6 +220,7 @@ impl<'a> MigrationSession<'a> {
             if !has_all_configs {
                 configs.extend(server.configs(&namespace, &mut faults).await?);
             }
+            faults.extend(server.uncopied_agents(&namespace, &configs).await?);
         }
 
         for (key, md5) in configs {

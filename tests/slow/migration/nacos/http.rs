@@ -226,6 +226,7 @@ impl State {
             "/v1/auth/users" | "/v3/auth/user/list" => accounts(0),
             "/v1/auth/roles" | "/v3/auth/role/list" => accounts(1),
             "/v1/auth/permissions" | "/v3/auth/permission/list" => accounts(2),
+            "/v3/admin/ai/a2a/list" if self.version >= "3.1" => params.page(self.agents.clone()),
             "/v1/console/namespaces" => {
                 Ok(json!({"code": 200, "message": null, "data": namespaces("")}))
             }

@@ -147,6 +147,8 @@ pub struct State {
     pub namespaces: Vec<&'static str>,
     /// Users, roles and permissions.
     pub accounts: [Vec<Value>; 3],
+    /// The list of agents in the default namespace, since Nacos 3.1.
+    pub agents: Vec<Value>,
     /// The number of successful writes over the network.
     pub writes: usize,
     /// The URL or the gRPC type of each request.
