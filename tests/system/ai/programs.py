@@ -26,10 +26,8 @@ class Python(PythonProgram):
         self.execute(self.built / "bin/pip", "install", *options, "nacos-mcp-router==0.2.2")
 
 
-JAVA = [
-    Java("java", "3.1.1"),
-    Java("java", "3.2.4", companions="3.2.1"),
-    Java("java", "3.3.0", companions="3.2.1"),
-]
+JAVA = [Java("java", "3.1.1"), Java("java", "3.2.4", companions="3.2.1")]
+# With these older libraries, the client cannot read the response to its login.
+JAVA_WITHOUT_LOGIN = Java("java", "3.3.0", companions="3.2.1")
 JAVA_MAINTAINER = Java("java-maintainer", "3.1.0")
 PYTHON = Python("python", HERE / "python")

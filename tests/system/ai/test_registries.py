@@ -8,7 +8,7 @@ import time
 
 import pytest
 
-from ai.programs import JAVA, JAVA_MAINTAINER, PYTHON
+from ai.programs import JAVA, JAVA_MAINTAINER, JAVA_WITHOUT_LOGIN, PYTHON
 from harness import ROOT
 from harness.node import free_port
 from harness.process import Process
@@ -23,10 +23,13 @@ CALCULATOR = "/nacos/v3/admin/ai/mcp?mcpName=calculator"
 
 
 @pytest.fixture
-def nodes(stage, monkeypatch):
+def nodes(stage, monkeypatch, request):
     """Three nodes, and a user with the permissions that the documentation recommends."""
     monkeypatch.setenv("ROSTER_ADMIN_PASSWORD", ADMIN_PASSWORD)
-    nodes = stage.start_cluster(START, "--auth", "on")
+    settings, role = ["--auth", "on"], "apps"
+    if "sdk" in request.fixturenames and request.getfixturevalue("sdk") is JAVA_WITHOUT_LOGIN:
+        settings, role = [*settings, "--anonymous-namespaces", "public"], "ROLE_ANONYMOUS"
+    nodes = stage.start_cluster(START, *settings)
     login = base64.b64encode(f"nacos:{ADMIN_PASSWORD}".encode()).decode()
     for node in nodes:
         node.headers = {"Authorization": f"Basic {login}"}
@@ -34,9 +37,9 @@ def nodes(stage, monkeypatch):
     for change in [
         f"user?username=app&password={LOGIN['NACOS_PASSWORD']}",
         "role?role=apps&username=app",
-        "permission?role=apps&action=rw&resource=public:mcp-*:*",
-        "permission?role=apps&action=rw&resource=public:agent*:*",
-        "permission?role=apps&action=rw&resource=public:DEFAULT_GROUP:naming/calculator::*",
+        f"permission?role={role}&action=rw&resource=public:mcp-*:*",
+        f"permission?role={role}&action=rw&resource=public:agent*:*",
+        f"permission?role={role}&action=rw&resource=public:DEFAULT_GROUP:naming/calculator::*",
     ]:
         path = f"/nacos/v3/auth/{change}"
         wait_until(lambda path=path: nodes[0].get(path, "POST"), START, change)
@@ -78,7 +81,7 @@ def events(client):
     return [line for _, line in client.history if line.startswith(("SERVER", "CARD"))]
 
 
-@pytest.mark.parametrize("sdk", [*JAVA, PYTHON])
+@pytest.mark.parametrize("sdk", [*JAVA, JAVA_WITHOUT_LOGIN, PYTHON])
 def test_sdk(stage, nodes, sdk):
     first, second, reader = (connect(stage, sdk, nodes) for _ in range(3))
     assert ask(reader, "get-server forecast") == "error 404"

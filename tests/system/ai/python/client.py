@@ -165,11 +165,10 @@ async def router(address):
     config = found.agent_config()
     config["mcpServers"][found.name]["headers"] = {}
     session = CustomServer(found.name, config)
-    await session.wait_for_initialization()
     result = await session.execute_tool("add", {"a": 2, "b": 3})
     say("CALLED", found.name, result.content[0].text)
 
-    listed = await session.list_tools()
+    listed = await session.list_tools_with_headers()
     listed[0].description = "Written back"
     say("UPDATED", await registry.update_mcp_tools(found.name, listed, found.version, found.id))
 
