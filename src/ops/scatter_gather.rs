@@ -2,8 +2,8 @@
 //! cluster.
 //!
 //! The node asks all other nodes at the same time over the cluster port, except those that are
-//! down. Each has [`FORWARD_DEADLINE`] to respond. If a node does not respond in time, its data is
-//! missing in the result, and the log says so. A node that is asked does not ask further nodes.
+//! down. If a node does not respond within [`Peers::request_timeout`], its data is missing in the
+//! result, and the log says so. A node that is asked does not ask further nodes.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use bytes::Bytes;
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use prost::Message;
-use roster_cluster::peer::{FORWARD_DEADLINE, PeerDialer, Peers};
+use roster_cluster::peer::{PeerDialer, Peers};
 use roster_engine::membership::{Cluster, Peer};
 use roster_wire::peer::MemberState;
 use tokio::{task::JoinSet, time::timeout};
@@ -126,6 +126,7 @@ impl OtherNodes {
     /// The future is boxed, so that crates which await an operation do not compile tonic's client.
     fn scatter(&self, path: &'static str, request: Bytes) -> BoxFuture<'_, NodeResponses<Bytes>> {
         Box::pin(async move {
+            let deadline = self.peers.request_timeout();
             let mut calls = JoinSet::new();
             for peer in self.alive() {
                 let Ok(channel) = self.peers.channel(&peer.listed_address) else {
@@ -133,7 +134,7 @@ impl OtherNodes {
                 };
                 let call = operator_client::call(channel, path, request.clone());
                 let node = peer.address.clone();
-                calls.spawn(async move { (node, timeout(FORWARD_DEADLINE, call).await) });
+                calls.spawn(async move { (node, timeout(deadline, call).await) });
             }
 
             let mut answers = Vec::new();

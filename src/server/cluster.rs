@@ -66,6 +66,7 @@ pub(super) fn create_peers(
         unprotected: !settings.host.is_loopback() && !cluster.is_protected(),
         members,
         offset: PEER_OFFSET,
+        request_timeout: cluster.request_timeout,
         routes: BTreeMap::new(),
     };
     Ok((Peers::new(runtime.clone(), &peer_settings)?, certificate))

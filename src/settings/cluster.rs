@@ -1,6 +1,6 @@
 //! Settings of the cluster: its members, its name and its secret, and how they are written.
 
-use std::{fmt, marker::PhantomData, net::IpAddr, str::FromStr};
+use std::{fmt, marker::PhantomData, net::IpAddr, str::FromStr, time::Duration};
 
 use roster_model::{HostPort, PEER_OFFSET, Secret, Suffrage};
 use roster_net::tls::TlsFiles;
@@ -35,6 +35,8 @@ pub struct ClusterSettings {
     pub previous_secret: Option<SecretSetting>,
     /// While certificates are introduced: nodes without one are accepted if they know the secret.
     pub is_tls_optional: bool,
+    /// How long this node waits for another one to answer a forwarded write or a query.
+    pub request_timeout: Duration,
 }
 
 impl ClusterSettings {

@@ -374,6 +374,10 @@ settings! {
     /// Interval between heartbeats to other nodes [default: 500ms]
     unstable_peer_heartbeat: DurationSetting =
         DurationSetting(Duration::from_millis(500)), SHORT_POSITIVE;
+    /// How long a node waits for another one to answer a forwarded write or a query [default:
+    /// 1500ms]
+    unstable_peer_request_timeout: DurationSetting =
+        DurationSetting(Duration::from_millis(1_500)), SHORT_POSITIVE;
     /// Write a Raft snapshot after this many log entries, and proportionally more if the persistent
     /// data exceeds 24 MiB [default: 20000]
     unstable_snapshot_entries: u64 = 20_000, 1..=1_000_000_000;
@@ -621,6 +625,7 @@ impl CompleteSettings {
             tls: peer_files(files)?,
             previous_secret: self.peer_previous_secret.0.take(),
             is_tls_optional: self.peer_tls_optional,
+            request_timeout: self.unstable_peer_request_timeout.0,
         };
 
         cluster.check_protection(self.host)?;

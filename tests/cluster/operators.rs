@@ -31,7 +31,7 @@ const AGENTS: [&str; 6] = ["v1", "v1", "v2", "v2", "v3", "v3"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
-    let cluster = Cluster::start().await;
+    let cluster = Cluster::start_with(&["--unstable-peer-request-timeout", "5s"]).await;
     let mut clients = Vec::new();
     for (number, agent) in AGENTS.into_iter().enumerate() {
         let client = cluster.nodes[number / 2].connect(agent).await;
@@ -66,7 +66,7 @@ async fn every_node_lists_the_subscribers_and_connections_of_all_nodes() {
         assert_eq!(answer["max"], 2, "{answer}");
     }
 
-    // A paused node is left out. Each request waits for it, so they are sent together.
+    // A paused node is left out.
     let asked = &cluster.nodes[0];
     let paused = &cluster.nodes[2];
     // Each request waits for the paused node, so they are sent together.

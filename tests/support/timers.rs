@@ -15,6 +15,7 @@ const GENEROUS: &[(&str, &str)] = &[
     // Commands wait 35 s for a change, and must get the node's answer before that.
     ("write_timeout", "30s"),
     ("peer_suspect_timeout", "1m"),
+    ("unstable_peer_request_timeout", "30s"),
     ("unstable_push_ack_timeout", "1m"),
     ("startup_sync_timeout", "10m"),
     ("http_timeout", "10m"),

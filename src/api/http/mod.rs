@@ -41,10 +41,7 @@ pub use params::Params;
 pub(crate) use parts::json_parts;
 pub use process::Process;
 use roster_auth::{AuthError, Authorized, PasswordError, oidc::OidcError};
-use roster_cluster::{
-    peer::{FORWARD_DEADLINE, ForwardedReply},
-    raft::GroupError,
-};
+use roster_cluster::{peer::ForwardedReply, raft::GroupError};
 use roster_engine::node::{Input, NodeError, Reply};
 use roster_model::{
     Consistency, ContextPath,
@@ -169,7 +166,8 @@ impl Api {
 
         tracing::debug!(client = %Quoted(&write.client), "forwarding to the responsible node");
         let began = runtime.clock().tick();
-        match self.peers.forward(to, &write, FORWARD_DEADLINE).await {
+        let deadline = self.peers.request_timeout();
+        match self.peers.forward(to, &write, deadline).await {
             Ok(ForwardedReply { result, state }) => {
                 // Apply the owner's state here at once. That fails if this node has a newer one.
                 let is_outranked = match state {

@@ -52,8 +52,6 @@ pub use tls::PeerTls;
 
 /// The maximum number of bytes of a message between nodes.
 pub const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
-/// How long a forwarded write may take, unless the caller sets another time.
-pub const FORWARD_DEADLINE: Duration = Duration::from_millis(1_500);
 
 /// How often a silent connection gets a ping.
 const KEEPALIVE: Duration = Duration::from_secs(2);
@@ -91,6 +89,8 @@ pub struct PeerSettings {
     pub members: Vec<CompactString>,
     /// Distance between the main port and the cluster port of each node.
     pub offset: u16,
+    /// How long this node waits for another one to answer a forwarded write or a query.
+    pub request_timeout: Duration,
     /// Where nodes are dialled instead of at their own addresses, for example through a proxy. Maps
     /// a main address or a node id to `host:port`. Only tests set this.
     pub routes: BTreeMap<String, String>,

@@ -54,6 +54,7 @@ pub struct Peers {
     /// order.
     changing: Mutex<()>,
     offset: u16,
+    request_timeout: Duration,
     pub(super) resolver: Resolver,
     /// Notified when a connection to a member has ended or cannot be opened. Raft then checks
     /// whether its leader has died.
@@ -85,6 +86,7 @@ impl Peers {
         let peers = Self {
             credentials: Arc::new(NodeCredentials::new(settings, &core.cluster())),
             offset: settings.offset,
+            request_timeout: settings.request_timeout,
             resolver: Resolver::default(),
             connection_failed: Notify::new(),
             links: watch::Sender::new(PeerLinks::default()),
@@ -292,6 +294,11 @@ impl Peers {
             tracing::trace!(peer = %to, kind, reason, "dropped a message to a member");
         }
         count_dropped(reason);
+    }
+
+    /// How long to wait for another node to answer a forwarded write or a query.
+    pub fn request_timeout(&self) -> Duration {
+        self.request_timeout
     }
 
     /// Forwards a write to `to`, the node that is responsible for the client, and waits up to

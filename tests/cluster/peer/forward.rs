@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use roster_cluster::peer::{FORWARD_DEADLINE, ForwardError};
+use roster_cluster::peer::ForwardError;
 use roster_engine::node::{Beat, Input, NodeError, Reply, Write, WriteOperation};
 use roster_model::{
     ClientId, CommittedChange, CommittedValue, Incarnation, Instance, NodeId, RegistryError,
@@ -155,14 +155,14 @@ async fn nothing_is_forwarded_to_a_node_without_a_stream() {
     let [mut one, two] = pair().await;
     let refused = one
         .peers
-        .forward(NodeId(3), &register(), FORWARD_DEADLINE)
+        .forward(NodeId(3), &register(), DEADLINE)
         .await
         .expect_err("unknown");
     assert_eq!(refused, ForwardError::NotConnected(NodeId(3)));
     one.stop_dialling().await;
     let refused = one
         .peers
-        .forward(two.incarnation().node, &register(), FORWARD_DEADLINE)
+        .forward(two.incarnation().node, &register(), DEADLINE)
         .await
         .expect_err("gone");
     assert_eq!(refused, ForwardError::NotConnected(NodeId(2)));

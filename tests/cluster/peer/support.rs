@@ -153,6 +153,7 @@ impl Member {
                 .map(|(id, _)| main_address(*id).into())
                 .collect(),
             offset: 1_001,
+            request_timeout: DEADLINE,
             routes,
         };
         let peers = Peers::new(core, &settings).expect("legal addresses");
