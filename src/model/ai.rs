@@ -246,6 +246,10 @@ pub struct Release {
 
 /// Fails unless `version` can be the version of an entry.
 pub fn check_entry_version(version: &str) -> Result<(), ParamError> {
+    // Otherwise two entries could share the service `NAME::VERSION`.
+    if version.starts_with(':') || version.contains("::") {
+        return Err(ParamError::Characters("version"));
+    }
     check_text("version", version, limits::ENTRY_VERSION)
 }
 

@@ -12,7 +12,7 @@ use roster_engine::{
     registry::{Selection, Service, ServiceView, StateHash, Views},
     serving::ServingPolicy,
 };
-use roster_model::{ClientId, Config, Namespace, ServiceKey, Switches};
+use roster_model::{ClientId, Config, Millis, Namespace, ServiceKey, Switches};
 use roster_runtime::Runtime;
 use roster_wire::{Compression, ContentForm, EncodedContent, EncodedList};
 
@@ -51,6 +51,13 @@ impl AiOps<'_> {
         key: &ServiceKey,
     ) -> Result<Option<ServiceView>, NodeError> {
         Ok(self.runtime.reader().service(key)?.map(|(_, view)| view))
+    }
+
+    /// Records that a client may use the instances of a service for `lifetime`.
+    pub(crate) fn note_read(self, key: &ServiceKey, lifetime: Millis) {
+        if let Ok(Some((service, _))) = self.runtime.reader().service(key) {
+            service.note_read(self.runtime.clock().tick() + lifetime);
+        }
     }
 }
 

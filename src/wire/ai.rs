@@ -14,7 +14,7 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 use thiserror::Error;
 
-use crate::{Body, JsonSize, Request, RequestError, RequestType, json, response};
+use crate::{Body, JsonSize, Request, RequestError, RequestType, json};
 
 /// The label of an MCP endpoint with the version for which it was registered.
 pub const MCP_VERSION_LABEL: &str = "_mcp_server_version";
@@ -130,11 +130,17 @@ fn invalid(why: impl Into<String>) -> SpecificationError {
     SpecificationError::Invalid(why.into())
 }
 
-/// Parses a JSON object, unless its tree would take too much memory. `what` names it in errors.
-pub fn parse_specification(what: &str, json: &[u8]) -> Result<JsonObject, SpecificationError> {
+/// Fails if the tree of a JSON text would take too much memory. `what` names it in the error.
+pub fn check_tree_size(what: &str, json: &[u8]) -> Result<(), SpecificationError> {
     if JsonSize::of(json).tree_bytes() > limits::JSON_TREE_BYTES {
         return Err(invalid(format!("{what} has too many members")));
     }
+    Ok(())
+}
+
+/// Parses a JSON object, unless its tree would take too much memory. `what` names it in errors.
+pub fn parse_specification(what: &str, json: &[u8]) -> Result<JsonObject, SpecificationError> {
+    check_tree_size(what, json)?;
     // The error of the parser may quote the text, which may contain secrets.
     serde_json::from_slice(json).map_err(|error| {
         let (line, column) = (error.line(), error.column());
@@ -557,9 +563,8 @@ fn agent_instance(
     Ok((name.own_service(&version), instance))
 }
 
-/// A successful response with one more member.
-pub fn ai_response(member: &str, value: Value) -> Body {
-    let mut body = json!({"resultCode": 200, "errorCode": 0, "success": true});
-    body[member] = value;
-    response::json(&body)
+/// A successful response with one more member. `json` is its encoded value.
+pub fn ai_response(member: &str, json: &[u8]) -> Body {
+    let head = format!(r#"{{"resultCode":200,"errorCode":0,"success":true,"{member}":"#);
+    [head.as_bytes(), json, b"}"].concat().into()
 }

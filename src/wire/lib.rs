@@ -44,7 +44,8 @@ mod udp;
 
 pub use ai::{
     AiRequest, MCP_VERSION_LABEL, McpSpecifications, Registration, SpecificationError,
-    agent_endpoint_label, agent_release, ai_response, is_remote, parse_specification,
+    agent_endpoint_label, agent_release, ai_response, check_tree_size, is_remote,
+    parse_specification,
 };
 pub use beat::{FullBeat, decode_beat};
 pub use config::{

@@ -43,7 +43,7 @@ impl NacosServer {
         let params = [("namespaceId", namespace), ("search", "blur")];
         let listed = self
             .visit_pages("/v3/admin/ai/a2a/list", &params, 100, &mut |agent| {
-                agents.push(agent)
+                agents.push(agent);
             })
             .await;
         match listed {

@@ -3,15 +3,19 @@
 //! Subscribers poll, and compare each answer with the last one. So an answer depends only on the
 //! data, and is the same at all nodes.
 
+use std::collections::BTreeMap;
+
 use compact_str::CompactString;
 use roster_engine::{acl::OperationId, configs::Configs};
-use roster_model::{EntryKey, EntryKind, EntryName, EntryPart, Instance, JsonObject, ServiceKey};
+use roster_model::{
+    Config, EntryKey, EntryKind, EntryName, EntryPart, Instance, JsonObject, Millis, ServiceKey,
+};
 use roster_wire::{Registration, agent_endpoint_label};
 use serde_json::{Value, json};
 
 use super::{
     AiError, AiOps, Entry, EntrySelector,
-    entry::{ListedVersion, has_part, reference_member},
+    entry::{ListedVersion, has_part, parse_part, raw_part, reference_member},
     read_operation,
 };
 
@@ -21,6 +25,42 @@ const DEFAULT_TRANSPORT: &str = "JSONRPC";
 /// An overview has at most this many tools or skills, and this many characters of each text.
 const SHOWN_OFFERS: usize = 1_000;
 const SHOWN_CHARS: usize = 300;
+
+/// How long an SDK may use the endpoints that it has read: its polling interval of 10 s, and the time
+/// for its next query.
+const ENDPOINT_LIFETIME: Millis = 11_000;
+
+/// A version with its endpoints (Nacos `McpServerDetailInfo` or `AgentCardDetailInfo`).
+#[derive(Debug, Default)]
+pub struct EntryDetail {
+    /// Never empty.
+    members: JsonObject,
+    /// The further members with the tools and the resources, as the JSON that is stored.
+    parts: BTreeMap<&'static str, String>,
+}
+
+impl EntryDetail {
+    /// The JSON object with all members.
+    pub fn to_json(&self) -> Vec<u8> {
+        // serde_json's `RawValue` needs a feature with which a `Value` can parse JSON inside
+        // strings. `JsonSize` would not count that.
+        let mut json = serde_json::to_vec(&self.members).expect("all keys are strings");
+        json.pop();
+        for (member, part) in &self.parts {
+            json.extend(format!(r#","{member}":"#).bytes());
+            json.extend(part.bytes());
+        }
+        json.push(b'}');
+        json
+    }
+
+    /// Adds a member as `null`, unless it exists.
+    pub fn add_null(&mut self, member: &str) {
+        if !self.parts.contains_key(member) {
+            self.members.entry(member).or_insert(Value::Null);
+        }
+    }
+}
 
 /// What operators see of a version.
 #[derive(Clone, Debug)]
@@ -96,10 +136,13 @@ impl Entry {
         if !roster_wire::is_remote(main) {
             return None;
         }
-        let reference = main.get("remoteServerConfig")?.get("serviceRef")?;
-        let text = |member| reference[member].as_str().unwrap_or_default();
-        let name = reference["serviceName"].as_str()?;
-        ServiceKey::new(text("namespaceId"), text("groupName"), name).ok()
+
+        // A copy of an entry must not share its endpoints with the original.
+        let mut service = referenced_service(main)?;
+        if self.is_copied_from(&service.namespace) {
+            service.namespace = self.key.namespace.clone();
+        }
+        Some(service)
     }
 
     /// The services of all versions that can be read, each once.
@@ -114,6 +157,14 @@ impl Entry {
     }
 }
 
+/// The service that the specification of an MCP server names.
+pub(super) fn referenced_service(server: &JsonObject) -> Option<ServiceKey> {
+    let reference = server.get("remoteServerConfig")?.get("serviceRef")?;
+    let text = |member| reference[member].as_str().unwrap_or_default();
+    let name = reference["serviceName"].as_str()?;
+    ServiceKey::new(text("namespaceId"), text("groupName"), name).ok()
+}
+
 /// The members of a version that say whether it is the latest. The SDKs differ for agents.
 pub(super) fn latest_flags(kind: EntryKind) -> &'static [&'static str] {
     match kind {
@@ -123,19 +174,31 @@ pub(super) fn latest_flags(kind: EntryKind) -> &'static [&'static str] {
 }
 
 impl AiOps<'_> {
-    /// A version of an entry with its endpoints, by default the latest (Nacos `McpServerDetailInfo`
-    /// or `AgentCardDetailInfo`). `registration` replaces the type with which a card was released.
+    /// Answers a client's query for a version of an entry, by default the latest. `registration`
+    /// replaces the type with which a card was released.
     pub async fn detail(
         self,
         selector: &EntrySelector,
         version: Option<&str>,
         registration: Option<Registration>,
-    ) -> Result<JsonObject, AiError> {
+    ) -> Result<EntryDetail, AiError> {
         self.read(selector, |configs, entry| {
             // The maintainer SDK for Python sends this text if its caller names no version.
             let version =
                 version.filter(|text| *text != "None" || entry.index.find(text).is_some());
-            self.detail_of(configs, entry, entry.version(version)?, registration)
+            let listed = entry.version(version)?;
+            let main = self.read_main_part(configs, entry, listed)?;
+
+            // A drain waits until the client has polled again.
+            if let Some(service) = entry.service(listed, &main)
+                && self
+                    .principal
+                    .filter(OperationId::ListInstances, &service)
+                    .is_some()
+            {
+                self.note_read(&service, ENDPOINT_LIFETIME);
+            }
+            self.detail_of(configs, entry, listed, main, registration)
         })
         .await
     }
@@ -181,10 +244,15 @@ impl AiOps<'_> {
             .find(&configs)
             .ok_or_else(|| selector.not_found())?;
         let listed = entry.version(Some(version))?;
-        let detail = self.detail_of(&configs, &entry, listed, None)?;
-        let service = entry.service(listed, &detail);
+        let main = self.read_main_part(&configs, &entry, listed)?;
+        let service = entry.service(listed, &main);
+        let mut detail = self.detail_of(&configs, &entry, listed, main, None)?;
+        if detail.parts.contains_key("toolSpec") {
+            let tools = parse_part(entry.part(&configs, listed, EntryPart::Tools)?)?;
+            detail.members.insert("toolSpec".into(), tools.into());
+        }
 
-        let detail = Value::Object(detail);
+        let detail = Value::Object(detail.members);
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
         let items = |list: &Value| list.as_array().cloned().unwrap_or_default();
         let (offers, endpoints) = match entry.key.kind {
@@ -200,7 +268,7 @@ impl AiOps<'_> {
                 )
             }
             EntryKind::Agent if detail["registrationType"] == Registration::Service.name() => {
-                let instances = self.endpoints(listed, service.as_ref())?;
+                let instances = self.endpoints(service.as_ref(), None)?;
                 (&detail["skills"], instances.iter().map(agent_url).collect())
             }
             EntryKind::Agent => (
@@ -223,22 +291,34 @@ impl AiOps<'_> {
         configs: &Configs,
         entry: &Entry,
         listed: &ListedVersion,
+        main: JsonObject,
         registration: Option<Registration>,
-    ) -> Result<JsonObject, AiError> {
-        let main = self.read_part(configs, entry, listed, entry.key.kind.main_part())?;
+    ) -> Result<EntryDetail, AiError> {
         match entry.key.kind {
             EntryKind::McpServer => self.server_detail(configs, entry, listed, main),
-            EntryKind::Agent => self.card_detail(entry, listed, main, registration),
+            EntryKind::Agent => Ok(EntryDetail {
+                members: self.card_detail(entry, listed, main, registration)?,
+                ..EntryDetail::default()
+            }),
         }
     }
 
-    fn read_part(
+    fn read_main_part(
         self,
         configs: &Configs,
         entry: &Entry,
         listed: &ListedVersion,
-        part: EntryPart,
     ) -> Result<JsonObject, AiError> {
+        parse_part(self.read_part(configs, entry, listed, entry.key.kind.main_part())?)
+    }
+
+    fn read_part<'c>(
+        self,
+        configs: &'c Configs,
+        entry: &Entry,
+        listed: &ListedVersion,
+        part: EntryPart,
+    ) -> Result<&'c Config, AiError> {
         let key = entry.key.part(part, &listed.version);
         self.require(read_operation(entry.key.kind), key)?;
         entry.part(configs, listed, part)
@@ -250,20 +330,30 @@ impl AiOps<'_> {
         entry: &Entry,
         listed: &ListedVersion,
         mut server: JsonObject,
-    ) -> Result<JsonObject, AiError> {
+    ) -> Result<EntryDetail, AiError> {
+        let mut parts = BTreeMap::new();
         for (part, member) in [
             (EntryPart::Tools, "toolSpec"),
             (EntryPart::Resources, "resourceSpec"),
         ] {
             if has_part(&server, part) {
-                let content = self.read_part(configs, entry, listed, part)?;
-                server.insert(member.into(), content.into());
+                let config = self.read_part(configs, entry, listed, part)?;
+                parts.insert(member, raw_part(config)?);
+                server.remove(member);
             }
             server.retain(|member, _| Some(member.as_str()) != reference_member(part));
         }
 
         if let Some(service) = entry.service(listed, &server) {
-            let mut instances = self.endpoints(listed, Some(&service))?;
+            if referenced_service(&server).as_ref() != Some(&service) {
+                let reference = &mut server["remoteServerConfig"]["serviceRef"];
+                reference["namespaceId"] = service.namespace.as_str().into();
+            }
+
+            // Its own service may also have the address of a release that was not committed.
+            let is_own = service == entry.name.own_service(&listed.version);
+            let direct_address = listed.commit.address.as_ref().filter(|_| is_own);
+            let mut instances = self.endpoints(Some(&service), direct_address)?;
             instances.dedup_by(|a, b| (&a.ip, a.port) == (&b.ip, b.port));
             let remote = &server["remoteServerConfig"];
             let endpoints = instances
@@ -282,7 +372,10 @@ impl AiOps<'_> {
             entry.version_detail(listed, entry.latest_version()),
         );
         server.insert("allVersions".into(), entry.version_details());
-        Ok(server)
+        Ok(EntryDetail {
+            members: server,
+            parts,
+        })
     }
 
     fn card_detail(
@@ -302,7 +395,7 @@ impl AiOps<'_> {
         }
 
         // Without endpoints, the card keeps the address with which it was released.
-        let instances = self.endpoints(listed, entry.service(listed, &card).as_ref())?;
+        let instances = self.endpoints(entry.service(listed, &card).as_ref(), None)?;
         let interfaces: Vec<Value> = instances.iter().map(|one| interface(one, &card)).collect();
         let is_preferred = |one: &&Value| {
             let preferred = card.get("preferredTransport").and_then(Value::as_str);
@@ -318,11 +411,11 @@ impl AiOps<'_> {
         Ok(card)
     }
 
-    /// The instances of a version that clients should call, sorted by address.
+    /// The available instances of a service, sorted by address. `only` selects one address.
     fn endpoints(
         self,
-        listed: &ListedVersion,
         service: Option<&ServiceKey>,
+        only: Option<&(CompactString, u16)>,
     ) -> Result<Vec<Instance>, AiError> {
         let Some(service) = service else {
             return Ok(Vec::new());
@@ -338,8 +431,7 @@ impl AiOps<'_> {
             .into_iter()
             .map(|one| one.into_owned())
             .collect();
-        // The service may also have the address of a release that was not committed.
-        if let Some((ip, port)) = &listed.commit.address {
+        if let Some((ip, port)) = only {
             instances.retain(|one| (&one.ip, one.port) == (ip, *port));
         }
         let policy = self.runtime.policy();

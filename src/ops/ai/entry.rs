@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use compact_str::CompactString;
 use roster_engine::configs::Configs;
 use roster_model::{
-    Audience, ChangedBy, Config, ConfigFormat, EntryKey, EntryKind, EntryName, EntryPart,
-    JsonObject,
+    Audience, ChangedBy, Config, EntryKey, EntryKind, EntryName, EntryPart, JsonObject,
 };
 use roster_wire::parse_specification;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::Value;
 
 use super::AiError;
@@ -74,9 +73,6 @@ impl Commit {
 impl Entry {
     /// Reads an index. `None` for any other config, because applications may use these groups too.
     pub(super) fn parse(kind: EntryKind, config: &Config) -> Option<Self> {
-        if config.attributes.format != ConfigFormat::Json {
-            return None;
-        }
         let key = EntryKey::of_index(kind, &config.key)?;
         let index: Index = serde_json::from_value(parse_part(config).ok()?.into()).ok()?;
         if index.versions.is_empty() {
@@ -98,7 +94,7 @@ impl Entry {
         Self::at(configs, &name.key()).filter(has_name).or_else(|| {
             configs
                 .of_group(&name.namespace, name.kind.index_group())
-                .filter(|index| !belongs_to_another(index, name))
+                .filter(|index| !has_other_app(index, name))
                 .filter_map(|index| Self::parse(name.kind, index))
                 .find(has_name)
         })
@@ -157,24 +153,34 @@ impl Entry {
         current.filter(|_| listed.commit.is_empty())
     }
 
+    /// The config with a part that a listed version must have.
+    pub(super) fn part<'a>(
+        &self,
+        configs: &'a Configs,
+        listed: &ListedVersion,
+        part: EntryPart,
+    ) -> Result<&'a Config, AiError> {
+        let config = self.committed(configs, listed, part);
+        config.ok_or_else(|| AiError::Damaged(self.key.part(part, &listed.version)))
+    }
+
     /// The specification or the card of a listed version.
     pub(super) fn main_part(
         &self,
         configs: &Configs,
         listed: &ListedVersion,
     ) -> Result<JsonObject, AiError> {
-        self.part(configs, listed, self.key.kind.main_part())
+        parse_part(self.part(configs, listed, self.key.kind.main_part())?)
     }
 
-    /// A part that a listed version must have.
-    pub(super) fn part(
-        &self,
-        configs: &Configs,
-        listed: &ListedVersion,
-        part: EntryPart,
-    ) -> Result<JsonObject, AiError> {
-        let config = self.committed(configs, listed, part);
-        parse_part(config.ok_or_else(|| AiError::Damaged(self.key.part(part, &listed.version)))?)
+    /// Whether the entry was first released in `namespace`, and then copied to its own. Its id
+    /// shows that.
+    pub(super) fn is_copied_from(&self, namespace: &str) -> bool {
+        let original = EntryName {
+            namespace: namespace.into(),
+            ..self.name.clone()
+        };
+        namespace != self.key.namespace && original.key().id == self.key.id
     }
 }
 
@@ -189,13 +195,30 @@ impl Index {
     }
 }
 
-/// Whether a config was written for an entry with another name.
-pub(super) fn belongs_to_another(config: &Config, name: &EntryName) -> bool {
+/// Whether the application of a config is not this entry. Checking that needs no parsing.
+fn has_other_app(config: &Config, name: &EntryName) -> bool {
     let app = config.attributes.app.as_ref();
     app.is_some_and(|app| *app != name.name)
 }
 
-fn parse_part(config: &Config) -> Result<JsonObject, AiError> {
+/// Whether the config in the place of a card was written for something other than this agent. An
+/// edit may change the application of a config, so the name in the card counts too.
+pub(super) fn belongs_to_another(config: &Config, name: &EntryName) -> bool {
+    let is_own_card = |card: JsonObject| card.get("name") == Some(&name.name.as_str().into());
+    has_other_app(config, name) && !parse_part(config).is_ok_and(is_own_card)
+}
+
+/// A part that is passed on as it is. Validating it is much cheaper than building its tree.
+pub(super) fn raw_part(config: &Config) -> Result<String, AiError> {
+    let json = config.content.text();
+    if json.trim_start().starts_with('{') && serde_json::from_str::<IgnoredAny>(&json).is_ok() {
+        Ok(json)
+    } else {
+        Err(AiError::Damaged(config.key.clone()))
+    }
+}
+
+pub(super) fn parse_part(config: &Config) -> Result<JsonObject, AiError> {
     parse_specification("a config", config.content.text().as_bytes())
         .map_err(|_| AiError::Damaged(config.key.clone()))
 }
@@ -219,14 +242,14 @@ pub(super) fn has_part(main: &JsonObject, part: EntryPart) -> bool {
 
 /// Orders versions as Nacos does: semantic versions are the greatest, then `v` with a number, and
 /// then other texts. A pre-release precedes its release.
-fn rank(version: &str) -> (Option<([u64; 3], bool)>, Option<u64>, &str) {
+fn rank(version: &str) -> impl Ord {
     let without_build = version.split('+').next().unwrap_or_default();
     let core = without_build.split('-').next().unwrap_or_default();
     let numbers: Option<Vec<u64>> = core.split('.').map(|part| part.parse().ok()).collect();
-    let semantic =
+    let semantic: Option<([u64; 3], bool)> =
         numbers.and_then(|numbers| Some((numbers.try_into().ok()?, core == without_build)));
 
-    let numbered = version.strip_prefix('v').and_then(|rest| rest.parse().ok());
+    let numbered: Option<u64> = version.strip_prefix('v').and_then(|rest| rest.parse().ok());
     (semantic, numbered, version)
 }
 

@@ -13,7 +13,7 @@ mod write;
 use std::time::Duration;
 
 use compact_str::CompactString;
-pub use detail::EntryOverview;
+pub use detail::{EntryDetail, EntryOverview};
 pub use entry::Entry;
 use roster_auth::{AuthError, Principal};
 use roster_cluster::raft::{Consensus, GroupError};
@@ -24,6 +24,7 @@ use roster_engine::{
 };
 use roster_model::{ConfigKey, EntryKey, EntryKind, EntryName, limits};
 use roster_runtime::Runtime;
+use roster_wire::SpecificationError;
 use thiserror::Error;
 pub use write::{EntryWriter, ReleaseMode};
 
@@ -81,6 +82,9 @@ pub enum AiError {
     /// The entry does not have this version.
     #[error("{0} has no version `{1}`")]
     NoVersion(EntryName, CompactString),
+    /// The request would store a config that queries cannot read.
+    #[error(transparent)]
+    Invalid(#[from] SpecificationError),
     /// The request contradicts what is stored. Repeating it does not help.
     #[error("{0}")]
     Conflict(String),

@@ -19,14 +19,14 @@ use roster_engine::{acl::Protected, configs::Configs, node::NodeError};
 use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey, ConfigOperation,
     EntryKey, EntryKind, EntryName, EntryPart, JsonObject, Precondition, Proposal, RegistryError,
-    Release,
+    Release, ServiceKey,
 };
-use roster_wire::Registration;
+use roster_wire::{Registration, check_tree_size};
 use serde_json::{Value, json};
 
 use super::{
     AiError, AiOps, Entry, EntrySelector,
-    detail::latest_flags,
+    detail::{latest_flags, referenced_service},
     direct::DirectService,
     entry::{
         CHANGE_MESSAGE, Commit, Index, ListedVersion, belongs_to_another, has_part,
@@ -256,6 +256,10 @@ impl EntryWriter<'_> {
         configs
             .check(writes)
             .map_err(|error| rejected(error.into()))?;
+        // An index repeats members of a specification, so it may be larger than the request.
+        for config in writes {
+            check_tree_size("the entry", config.content.text().as_bytes())?;
+        }
         let state = self.ai.group.state()?;
         let room = state.check_room_for(writes, configs.quotas());
         Ok(room.map_err(|error| rejected(error.into()))?)
@@ -555,7 +559,8 @@ fn occupied(config: &ConfigKey, name: &EntryName) -> AiError {
 }
 
 /// Whether an entry has the version `wanted` already. Fails if an MCP server has it with another
-/// content. A damaged version does not count, so that a release repairs it.
+/// content. A version that is damaged, or still names the namespace from which it was copied, does
+/// not count, so that a release repairs it.
 fn is_released(configs: &Configs, entry: &Entry, wanted: &ListedVersion) -> Result<bool, AiError> {
     let Some(listed) = entry.index.find(&wanted.version) else {
         return Ok(false);
@@ -563,6 +568,11 @@ fn is_released(configs: &Configs, entry: &Entry, wanted: &ListedVersion) -> Resu
     let Ok(main) = entry.main_part(configs, listed) else {
         return Ok(false);
     };
+
+    let is_copy = |service: ServiceKey| entry.is_copied_from(&service.namespace);
+    if entry.key.kind == EntryKind::McpServer && referenced_service(&main).is_some_and(is_copy) {
+        return Ok(false);
+    }
 
     let mut stored = Commit {
         address: listed.commit.address.clone(),

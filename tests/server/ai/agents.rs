@@ -1,8 +1,10 @@
 //! Agents: cards, their versions, and the addresses in them.
 
+use roster_model::limits::JSON_TREE_BYTES;
+use roster_wire::JsonSize;
 use serde_json::{Value, json};
 
-use super::{A2A, call, done, each, submit};
+use super::{A2A, call, done, each, form, submit};
 use crate::support::{EmbeddedNode, Session, parsed};
 
 const NAME: &str = "Trip Planner";
@@ -189,5 +191,55 @@ async fn an_agent_never_replaces_or_removes_the_config_of_somebody_else() {
         each(&configs["configs"], "dataId"),
         json!(["a-1", "settings", "a-1-2"])
     );
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_agent_survives_edits_that_change_the_type_and_the_application_of_its_configs() {
+    let node = EmbeddedNode::start().await;
+    assert_eq!(
+        submit(&node, "POST", A2A, &agent("a", "1", "")).await.0,
+        200
+    );
+    for (group, id) in [("agent", "a"), ("agent-version", "a-1")] {
+        let target = format!("/nacos/v1/cs/configs?group={group}&dataId={id}");
+        let content = node.ok("GET", &target).await + "\n";
+        let edit = json!({"content": content, "type": "text", "appName": "ops"});
+        assert_eq!(form("POST", &target, &edit).to(&node).await.status, 200);
+    }
+
+    // The maintainer SDK for Python sends `None` for an argument that is left out.
+    let target = format!("{A2A}?agentName=a");
+    node.ok("GET", &format!("{target}&registrationType=None"))
+        .await;
+    node.ok("DELETE", &target).await;
+    assert_eq!(node.get("/roster/v1/configs").await["configs"], json!([]));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_card_is_rejected_if_its_index_would_be_too_large_to_read() {
+    let node = EmbeddedNode::start().await;
+    assert_eq!(
+        submit(&node, "POST", A2A, &agent("a", "1", "")).await.0,
+        200
+    );
+
+    let with_skills = |count| {
+        let mut release = agent("a", "2", "");
+        release["agentCard"]["skills"] = vec![json!({}); count].into();
+        release["setAsLatest"] = true.into();
+        release
+    };
+    let tree_bytes = |count| {
+        let card = with_skills(count)["agentCard"].to_string();
+        JsonSize::of(card.as_bytes()).tree_bytes()
+    };
+    let most_skills = (JSON_TREE_BYTES - tree_bytes(1)) / (tree_bytes(2) - tree_bytes(1));
+    let release = with_skills(most_skills);
+    assert_eq!(submit(&node, "PUT", A2A, &release).await.0, 400);
+
+    node.ok("GET", &format!("{A2A}?agentName=a&version=1"))
+        .await;
     node.stop().await;
 }

@@ -1,5 +1,6 @@
 //! MCP servers: versions, endpoints, invalid requests, permissions, and the page of the console.
 
+use roster_model::ServiceKey;
 use serde_json::{Value, json};
 
 use super::{MCP, call, direct, done, each, form, server, submit};
@@ -125,6 +126,66 @@ async fn endpoints_are_sorted_and_follow_drains_and_connections() {
 }
 
 #[tokio::test]
+async fn a_drain_waits_for_the_next_poll_of_a_client_but_not_for_the_console() {
+    let node = EmbeddedNode::start().await;
+    let session = Session::connect(&node).await;
+    done(&session, RELEASE, &server("forecast", "1", "a")).await;
+    done(&session, ENDPOINT, &endpoint("registerEndpoint", "", 80)).await;
+    let runtime = node.server().connections().runtime().clone();
+    let read_until = || {
+        let service = ServiceKey::new("", "mcp-endpoints", "forecast::1").expect("valid");
+        let found = runtime.reader().service(&service).expect("loaded");
+        found.expect("it exists").0.read_until()
+    };
+
+    node.ok("GET", "/console/ai").await;
+    let before = runtime.clock().tick();
+    assert!(read_until() <= before);
+    query(&session, "").await;
+    assert!(read_until() > before + 10_000);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_copy_in_another_namespace_does_not_share_endpoints_with_the_original() {
+    let node = EmbeddedNode::start().await;
+    let (original, copy) = (Session::connect(&node).await, Session::connect(&node).await);
+    let release = server("forecast", "1", "a");
+    done(&original, RELEASE, &release).await;
+    done(&original, ENDPOINT, &endpoint("registerEndpoint", "", 80)).await;
+
+    let configs = node.get("/roster/v1/configs").await;
+    for config in configs["configs"].as_array().expect("a list") {
+        let [group, id] = ["group", "dataId"].map(|name| config[name].as_str().expect("a text"));
+        let target = format!("/nacos/v1/cs/configs?group={group}&dataId={id}");
+        let content = node.ok("GET", &target).await;
+        let config = json!({"tenant": "prod", "group": group, "dataId": id, "content": content});
+        let answer = form("POST", "/nacos/v1/cs/configs", &config)
+            .to(&node)
+            .await;
+        assert_eq!(answer.status, 200);
+    }
+
+    let in_prod = |mut request: Value| {
+        request["namespaceId"] = "prod".into();
+        request
+    };
+    let registration = in_prod(endpoint("registerEndpoint", "", 81));
+    done(&copy, ENDPOINT, &registration).await;
+    let answer = done(&copy, QUERY, &in_prod(json!({"mcpName": "forecast"}))).await;
+    let detail = &answer["mcpServerDetailInfo"];
+    assert_eq!(each(&detail["backendEndpoints"], "port"), json!([81]));
+    assert_eq!(
+        detail["remoteServerConfig"]["serviceRef"]["namespaceId"],
+        "prod"
+    );
+    assert_eq!(ports(&original, "").await, json!([80]));
+
+    done(&copy, RELEASE, &in_prod(release)).await;
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_deregistration_without_a_version_removes_that_address_from_all_versions() {
     let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
@@ -196,6 +257,10 @@ async fn an_invalid_release_gets_the_expected_error_and_changes_nothing() {
             20_002,
         ),
         (with("/serverSpecification/name", "other".into()), 20_002),
+        (
+            with("/serverSpecification/versionDetail/version", "a::b".into()),
+            20_002,
+        ),
         (
             with("/serverSpecification/remoteServerConfig", 1.into()),
             20_002,

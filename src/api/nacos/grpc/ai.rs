@@ -70,7 +70,7 @@ impl UnaryService {
                     .detail(&selector, version.as_deref(), registration)
                     .await;
                 let detail = detail.map_err(refusal)?;
-                return Ok(wire::ai_response(member, detail.into()));
+                return Ok(wire::ai_response(member, &detail.to_json()));
             }
             AiRequest::Release(release) => return self.release(&release, principal).await,
 
@@ -124,7 +124,7 @@ impl UnaryService {
                 "deregisterEndpoint"
             }
         };
-        Ok(wire::ai_response("type", operation.into()))
+        Ok(text_response("type", operation))
     }
 
     async fn release(
@@ -146,7 +146,7 @@ impl UnaryService {
             .await
             .map_err(refusal)?;
         Ok(match name.kind {
-            EntryKind::McpServer => wire::ai_response("mcpId", key.id.as_str().into()),
+            EntryKind::McpServer => text_response("mcpId", &key.id),
             EntryKind::Agent => wire::done(),
         })
     }
@@ -227,6 +227,7 @@ fn refusal(error: AiError) -> RequestError {
     let why = error.to_string();
     let code = match error {
         AiError::NoEntry(..) | AiError::NoVersion(..) => 404,
+        AiError::Invalid(_) => 400,
         AiError::Conflict(_) => 409,
         AiError::Damaged(_) => 500,
         AiError::Unconfirmed | AiError::Auth(AuthError::Node(_)) => 503,
@@ -235,4 +236,9 @@ fn refusal(error: AiError) -> RequestError {
         AiError::Auth(denial) => return auth_refusal(&denial, AGENT),
     };
     RequestError::for_caller(code, why)
+}
+
+/// A successful response with one more member, which is a string.
+fn text_response(member: &str, text: &str) -> Body {
+    wire::ai_response(member, json!(text).to_string().as_bytes())
 }

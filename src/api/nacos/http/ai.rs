@@ -293,19 +293,12 @@ fn read_card(call: &NacosCall<'_>) -> Result<Release, NacosError> {
     )?)
 }
 
-/// Adds the members that an MCP server does not have, as `null`.
-fn add_nulls(kind: EntryKind, object: &mut JsonObject, members: &[&str]) {
-    if kind == EntryKind::McpServer {
-        for member in members {
-            object.entry(*member).or_insert(Value::Null);
-        }
-    }
-}
-
 fn get(call: &NacosCall<'_>, kind: EntryKind) -> Result<NextStep, NacosError> {
     let selector = selector(call, kind)?;
     let version = version(call)?;
-    let registration = Registration::parse(call.params.text(REGISTRATION.name))?;
+    // The maintainer SDK for Python sends this text if its caller names no type.
+    let registration = call.given(REGISTRATION.name).filter(|text| *text != "None");
+    let registration = Registration::parse(registration.unwrap_or_default())?;
 
     let (ops, principal) = (call.api.ops.clone(), call.principal.clone());
     Ok(NextStep::wait(async move {
@@ -313,9 +306,12 @@ fn get(call: &NacosCall<'_>, kind: EntryKind) -> Result<NextStep, NacosError> {
         let mut detail = registry
             .detail(&selector, version.as_deref(), registration)
             .await?;
-        add_nulls(kind, &mut detail, NULLS_OF_ITEM);
-        add_nulls(kind, &mut detail, NULLS_OF_DETAIL);
-        Ok(NacosAnswer::of(&detail))
+        if kind == EntryKind::McpServer {
+            for member in NULLS_OF_ITEM.iter().chain(NULLS_OF_DETAIL) {
+                detail.add_null(member);
+            }
+        }
+        Ok(NacosAnswer::Data(detail.to_json().into()))
     }))
 }
 
@@ -361,7 +357,11 @@ fn list(call: &NacosCall<'_>, kind: EntryKind) -> Result<NextStep, NacosError> {
         let Some(mut item) = registry.entry(&key)?.as_ref().map(Entry::list_item) else {
             continue;
         };
-        add_nulls(kind, &mut item, NULLS_OF_ITEM);
+        if kind == EntryKind::McpServer {
+            for member in NULLS_OF_ITEM {
+                item.entry(*member).or_insert(Value::Null);
+            }
+        }
         let json = serde_json::to_vec(&item).expect("the keys of all maps are strings");
         let bytes = json.len() + JsonSize::of(&json).tree_bytes();
         call.context.memory.add(bytes)?;
@@ -423,6 +423,7 @@ impl From<AiError> for NacosError {
             AiError::Conflict(_) => {
                 return Self::Refused(StatusCode::CONFLICT, 20_005, "resource conflict", why);
             }
+            AiError::Invalid(error) => return error.into(),
             AiError::Damaged(_) => return Self::server_error(why),
             AiError::Unconfirmed => return Self::unavailable(why),
             AiError::Auth(error) => return error.into(),
