@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_model::{ConfigKey, ConfigOperation, Proposal, RegistryError, ResourceKind, WriteMode};
+use roster_engine::acl::OperationId;
+use roster_model::{ConfigKey, ConfigOperation, Proposal, RegistryError, WriteMode};
 use roster_ops::{
     configs::{
-        batch::{BatchSender, bytes_in_batch},
+        batch::{BatchSender, all_configs_in, bytes_in_batch},
         revert::{ConfigRevert, RevertAction},
     },
     plan::Change,
@@ -128,10 +129,19 @@ pub(crate) async fn revert(
         .configs()
         .plan_revert(principal, namespace.clone(), id, sender.by.clone())
         .await?;
-    if revert.configs.is_empty() {
+    let is_readable = |config: &ConfigRevert| {
+        let permitted = principal.filter(OperationId::GetConfig, &config.key);
+        permitted.is_some()
+    };
+    if !revert.configs.iter().any(is_readable) {
         return Err(ApiError::not_found(ErrorCode::RequestNotFound)
             .with("request", id)
             .with("namespace", &namespace));
+    }
+
+    if !revert.configs.iter().all(is_readable) {
+        // This denial does not reveal the names of the other configs.
+        principal.authorize(OperationId::GetConfig, all_configs_in(&namespace))?;
     }
 
     let mut change = Change {
@@ -141,13 +151,12 @@ pub(crate) async fn revert(
     };
     let mut response = RevertResponse {
         may_be_incomplete: revert.may_be_incomplete,
-        filtered_by_permissions: principal
-            .has_filtered_view(ResourceKind::Configs, Some(&namespace)),
         ..RevertResponse::default()
     };
     for ConfigRevert {
         key,
         action,
+        restores_applied,
         operation,
     } in revert.configs
     {
@@ -178,6 +187,7 @@ pub(crate) async fn revert(
             continue;
         };
         context.authorize(key)?;
+        response.reverts_apply |= restores_applied;
         if let ConfigOperation::Publish { config, .. } = &operation {
             context.memory.add(bytes_in_batch(config))?;
         }

@@ -429,10 +429,10 @@ pub struct RevertResponse {
     pub removed_configs: Vec<ConfigReference>,
     /// The configs that could not be reverted.
     pub skipped_configs: Vec<UnrevertedConfig>,
-    /// Whether the request may have changed further configs, of which no record is left.
+    /// Whether the request may have changed further configs, which cannot be identified.
     pub may_be_incomplete: bool,
-    /// Whether the user may not read all configs of the namespace. The others were not reverted.
-    pub filtered_by_permissions: bool,
+    /// Whether the request was an apply. The next apply of the same files then repeats its changes.
+    pub reverts_apply: bool,
 }
 
 /// A config that a revert has left as it was.

@@ -800,7 +800,7 @@ async fn a_missing_service_may_be_down_even_without_a_similar_name() {
 }
 
 #[tokio::test]
-async fn imports_and_several_requests_can_be_reverted() {
+async fn imports_and_single_writes_can_be_reverted() {
     let shop = Shop::open().await;
     let dump = "insert into config_info(data_id, group_id, content, app_name) values \
                 ('cart', 'g', 'imported', 'shop'), ('new', 'g', 'imported', 'shop');";
@@ -814,16 +814,27 @@ async fn imports_and_several_requests_can_be_reverted() {
     shop.set("orders", "later", "").await;
     let set = shop.version("orders").await["requestId"].take();
 
-    shop.run(&format!("config revert 7 {set}"), 4, &["request 7"])
-        .await;
-    assert_eq!(shop.content("orders").await, "later");
-
-    let outcome = ["restored g/cart", "removed g/new", "removed g/orders"];
-    shop.run(&format!("config revert {import} {set}"), 0, &outcome)
+    shop.run("config revert 7", 4, &["request 7"]).await;
+    shop.run(&revert, 0, &["restored g/cart", "removed g/new"])
         .await;
     assert_eq!(shop.content("cart").await, "original");
     assert_eq!(shop.version("cart").await["app"], "");
-    shop.run(&revert, 0, &["nothing to do"]).await;
+    shop.run(&format!("config revert {import}"), 0, &["nothing to do"])
+        .await;
+    shop.run(&format!("config revert {set}"), 0, &["removed g/orders"])
+        .await;
+}
+
+#[tokio::test]
+async fn a_revert_after_a_manual_rollback_says_that_the_commit_is_still_there() {
+    let shop = Shop::open().await;
+    shop.commit("cart", "good");
+    shop.run("config apply repo", 0, &[]).await;
+    shop.commit("cart", "bad");
+    let revert = shop.revert_command_of("config apply repo").await;
+
+    shop.set("cart", "good", "").await;
+    shop.run(&revert, 0, &["revert the commit too"]).await;
 }
 
 #[tokio::test]

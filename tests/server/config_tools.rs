@@ -697,7 +697,7 @@ async fn a_zip_is_not_opened_for_a_user_who_may_not_write_in_its_namespace() {
 }
 
 #[tokio::test]
-async fn a_revert_needs_all_write_permissions_and_hides_unreadable_configs() {
+async fn a_revert_needs_all_permissions_and_hides_unreadable_configs() {
     let (node, admin) = start_as_recorded("an admin").await;
     let team = user(&node, &admin, "team", "public:*:config/cart", "rw").await;
     let blind = user(&node, &admin, "blind", "public:*:*", "w").await;
@@ -722,17 +722,43 @@ async fn a_revert_needs_all_write_permissions_and_hides_unreadable_configs() {
 
     grant["action"] = "w".into();
     assert_eq!(post("access/permissions", &admin, &grant).await.0, 200);
-    let (_, reverted) = post("configs/revert", &team, &revert).await;
-    assert_eq!(
-        reverted["removedConfigs"].as_array().map(Vec::len),
-        Some(2),
-        "{reverted}"
-    );
-    assert_eq!(reverted["filteredByPermissions"], true);
-    assert!(!reverted.to_string().contains("vault"), "{reverted}");
+    let (status, denial) = post("configs/revert", &team, &revert).await;
+    assert_eq!(status, 403, "{denial}");
+    assert!(!denial.to_string().contains("vault"), "{denial}");
 
-    let (_, rest) = post("configs/revert", &admin, &revert).await;
-    assert_eq!(rest["removedConfigs"][0]["dataId"], "vault", "{rest}");
+    let (_, reverted) = post("configs/revert", &admin, &revert).await;
+    let removed = reverted["removedConfigs"].as_array();
+    assert_eq!(removed.map(Vec::len), Some(3), "{reverted}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_reused_changeset_id_does_not_extend_a_revert_to_the_changes_of_others() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    let bob = user(&node, &admin, "bob", "public:*:config/junk", "rw").await;
+    let post = async |path: &str, token: &str, body: serde_json::Value| {
+        let path = format!("/roster/v1/configs/{path}");
+        let (status, text) = ask(&node, "POST", &path, token, Some(&body)).await;
+        assert_eq!(status, 200, "{text}");
+        serde_json::from_str::<serde_json::Value>(&text).expect("JSON")
+    };
+    let apply = |name, content, id| json!({"publish": [{"dataId": name, "content": content}], "changesetId": id});
+
+    post("apply", &admin, apply("pay", "1", json!(4711))).await;
+    let plain = post("apply", &admin, apply("cart", "1", json!(null))).await;
+    for id in [json!(4711), plain["requestId"].clone()] {
+        let junk = post("apply", &bob, apply("junk", "1", id)).await;
+        let reverted = post("revert", &admin, json!({"requestId": junk["requestId"]})).await;
+        let removed = reverted["removedConfigs"].as_array().expect("a list");
+        assert_eq!(removed.len(), 1, "{reverted}");
+        assert_eq!(removed[0]["dataId"], "junk");
+        assert_eq!(reverted["mayBeIncomplete"], true);
+    }
+
+    // These would be conflicts if a revert had removed the record of the last apply.
+    for name in ["pay", "cart"] {
+        post("apply", &admin, apply(name, "2", json!(null))).await;
+    }
     node.stop().await;
 }
 

@@ -1,6 +1,6 @@
 //! Exports and imports the zip files of Nacos, and imports dumps.
 
-use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
+use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
@@ -310,7 +310,7 @@ impl ImportArgs {
         let total = content.configs.len();
         let mut imported = 0;
         let mut skipped = Vec::new();
-        let mut request_ids = BTreeMap::<&str, u64>::new();
+        let mut changed_namespaces = BTreeSet::new();
         for (part, request) in split_into_requests(&content.configs).zip(requests) {
             let namespace = part[0].key.namespace.as_str();
             let endpoint = endpoints::IMPORT_CONFIGS;
@@ -319,13 +319,13 @@ impl ImportArgs {
                 .call_encoded(RequestEffect::LongChange, BATCH_TIMEOUT, endpoint, request)
                 .await
                 .map_err(|error| {
-                    let mut ids = request_ids.clone();
+                    let mut namespaces = changed_namespaces.clone();
                     if may_be_partial(&error) {
-                        ids.entry(namespace).or_insert(changeset_id);
+                        namespaces.insert(namespace);
                     }
 
                     let mut progress = format!("{imported} of {total} configs were imported");
-                    for hint in revert_hints(&ids) {
+                    for hint in revert_hints(&namespaces, changeset_id) {
                         progress += &format!(" ({hint})");
                     }
                     error.context(format!("{progress}, but the next part failed"))
@@ -333,7 +333,8 @@ impl ImportArgs {
             imported += response.imported;
             skipped.extend(response.skipped);
             if response.imported > 0 {
-                request_ids.entry(namespace).or_insert(response.request_id);
+                // A request that has changed nothing leaves no record, so its own id would not do.
+                changed_namespaces.insert(namespace);
             }
         }
 
@@ -341,10 +342,9 @@ impl ImportArgs {
         for SkippedConfig { group, data_id } in &skipped {
             lines.push(printable(&format!("skipped {group}/{data_id}: it exists")));
         }
-        lines.extend(revert_hints(&request_ids));
+        lines.extend(revert_hints(&changed_namespaces, changeset_id));
 
-        let ids: Vec<_> = request_ids.values().collect();
-        let json = json!({"imported": imported, "skipped": skipped, "requestIds": ids});
+        let json = json!({"imported": imported, "skipped": skipped, "changesetId": changeset_id});
         self.target.report(&json, &lines.join("\n"))
     }
 }
@@ -358,10 +358,10 @@ fn may_be_partial(error: &anyhow::Error) -> bool {
 }
 
 /// Says for each namespace how to revert the import.
-fn revert_hints(request_ids: &BTreeMap<&str, u64>) -> impl Iterator<Item = String> {
-    request_ids
+fn revert_hints(namespaces: &BTreeSet<&str>, changeset_id: u64) -> impl Iterator<Item = String> {
+    namespaces
         .iter()
-        .map(|(namespace, id)| revert_hint(namespace, *id))
+        .map(move |namespace| revert_hint(namespace, changeset_id))
 }
 
 /// Fails if a config is too large or otherwise invalid, so that an import can stop before it has

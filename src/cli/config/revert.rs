@@ -8,14 +8,13 @@ use roster_model::{DEFAULT_NAMESPACE, limits::BATCH_TIMEOUT};
 use roster_schema::{ConfigReference, RevertRequest, RevertResponse, endpoints};
 
 use super::ChangeOptions;
-use crate::{ApiArgs, failover::RequestEffect, grammar, printable, warn_if_filtered};
+use crate::{ApiArgs, failover::RequestEffect, grammar, printable};
 
 #[derive(Args)]
 pub(crate) struct RevertArgs {
-    /// The id that the apply or import has printed, or one from `roster config history`. Give
-    /// several ids in the order of their changes.
-    #[arg(required = true, value_name = "REQUEST")]
-    request_ids: Vec<u64>,
+    /// The id that the apply or import has printed, or one from `roster config history`.
+    #[arg(value_name = "REQUEST")]
+    request_id: u64,
     /// Namespace of the configs.
     #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
@@ -45,38 +44,28 @@ impl RevertArgs {
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         let Self { change, target, .. } = self;
         let endpoint = endpoints::REVERT_CONFIGS;
-        let requests = self.request_ids.iter().rev().map(|&request_id| {
-            endpoint.request(&RevertRequest {
-                namespace: self.namespace.as_str().into(),
-                request_id,
-                message: change.message.as_str().into(),
-            })
+        let request = endpoint.request(&RevertRequest {
+            namespace: self.namespace.as_str().into(),
+            request_id: self.request_id,
+            message: change.message.as_str().into(),
         });
-        let Some(requests) = change.plan.review_all(target, requests.collect()).await? else {
+        let reviewed = change.plan.review_all(target, vec![request]).await?;
+        let Some(request) = reviewed.and_then(|mut requests| requests.pop()) else {
             return Ok(ExitCode::SUCCESS);
         };
 
-        let mut total = RevertResponse::default();
-        for request in requests {
-            let response = target
-                .call_encoded(RequestEffect::LongChange, BATCH_TIMEOUT, endpoint, request)
-                .await
-                .context("the revert may be incomplete; run it again")?;
-            total.restored_configs.extend(response.restored_configs);
-            total.removed_configs.extend(response.removed_configs);
-            total.skipped_configs.extend(response.skipped_configs);
-            total.may_be_incomplete |= response.may_be_incomplete;
-            total.filtered_by_permissions |= response.filtered_by_permissions;
-        }
-        warn_if_filtered(total.filtered_by_permissions);
-        target.report(&total, &describe(&total))?;
+        let response = target
+            .call_encoded(RequestEffect::LongChange, BATCH_TIMEOUT, endpoint, request)
+            .await
+            .context("the revert may be incomplete; run it again")?;
+        target.report(&response, &describe(&response))?;
 
-        // Only the responses name the configs, so their listeners cannot be counted earlier.
-        let configs = [total.restored_configs, total.removed_configs].concat();
+        // Only the response names the configs, so their listeners cannot be counted earlier.
+        let configs = [response.restored_configs, response.removed_configs].concat();
         let awaited = change.wait.prepare(target, configs).await?;
         let delivery = change.wait.until_delivered(target, awaited, None).await?;
         Ok(
-            if total.skipped_configs.is_empty() && !total.may_be_incomplete {
+            if response.skipped_configs.is_empty() && !response.may_be_incomplete {
                 delivery
             } else {
                 ExitCode::FAILURE
@@ -101,6 +90,9 @@ fn describe(response: &RevertResponse) -> String {
     }
     if response.may_be_incomplete {
         lines.push("the revert may be incomplete".into());
+    }
+    if response.reverts_apply {
+        lines.push("revert the commit too, or the next apply repeats its changes".into());
     }
     if lines.is_empty() {
         return "nothing to do".into();

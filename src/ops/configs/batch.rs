@@ -89,18 +89,22 @@ pub struct BatchSender {
     pub memory: RequestMemory,
 }
 
+/// The target of a permission for all configs of a namespace.
+pub fn all_configs_in(namespace: &str) -> AccessTarget {
+    AccessTarget::Configs(ResourcePath {
+        namespace: namespace.into(),
+        group: "*".into(),
+        name: "*".into(),
+    })
+}
+
 impl BatchSender {
     /// Fails unless the sender may publish some configs in `namespace`. This comes before the work
     /// of unpacking them, and does not replace the check for each.
     pub fn require_write_access(&self, namespace: &str) -> Result<(), AuthError> {
         let principal = self.writer.principal();
         if !principal.may_some(Action::Write, ResourceKind::Configs, Some(namespace)) {
-            let all_configs = AccessTarget::Configs(ResourcePath {
-                namespace: namespace.into(),
-                group: "*".into(),
-                name: "*".into(),
-            });
-            principal.authorize(OperationId::PublishConfig, all_configs)?;
+            principal.authorize(OperationId::PublishConfig, all_configs_in(namespace))?;
         }
         Ok(())
     }

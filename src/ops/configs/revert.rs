@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use roster_auth::{AuthError, Principal};
-use roster_engine::{acl::OperationId, configs::Configs, state_machine::State};
+use roster_engine::{configs::Configs, state_machine::State};
 use roster_model::{
-    AppliedChange, Audience, AuditRecord, AuditedRequest, ChangedBy, Config, ConfigKey,
-    ConfigOperation, Language, Precondition, WriteMode, phrase,
+    AppliedChange, AppliedOrigin, Audience, AuditRecord, AuditedRequest, ChangedBy, Config,
+    ConfigKey, ConfigOperation, Language, Precondition, WriteMode, phrase,
 };
 use serde_json::Value;
 
@@ -18,9 +18,9 @@ use crate::{OpsError, configs::ConfigOps};
 /// How to revert a request in one namespace.
 #[derive(Debug)]
 pub struct RequestRevert {
-    /// The configs that the request has changed, as far as the principal may read them.
+    /// The configs that the request has changed. The principal may not be allowed to read them all.
     pub configs: Vec<ConfigRevert>,
-    /// Whether it may have changed others, of which no record is left.
+    /// Whether it may have changed others, which cannot be identified.
     pub may_be_incomplete: bool,
 }
 
@@ -31,6 +31,8 @@ pub struct ConfigRevert {
     pub key: ConfigKey,
     /// What happens to its content.
     pub action: RevertAction,
+    /// Whether the write also restores the record of the last apply.
+    pub restores_applied: bool,
     /// The write. A config that keeps its content needs one only to restore what was last applied.
     pub operation: Option<ConfigOperation>,
 }
@@ -73,36 +75,56 @@ impl SkipReason {
 /// A request, and the others of its changeset.
 struct RequestScope {
     request_id: u64,
-    changeset_id: u64,
+    /// `None` if the request has no changeset, or an ambiguous one.
+    changeset_id: Option<u64>,
+    /// Whether the changeset id may stand for the changes of others too. Clients choose these ids.
+    is_ambiguous: bool,
 }
 
 impl RequestScope {
     /// `id` is that of a request, or of a changeset.
     fn find(configs: &Configs, records: &[AuditRecord], namespace: &str, id: u64) -> Self {
-        let current = configs
-            .of_namespace(namespace)
-            .map(|config| &config.changed);
-        let former = configs
-            .former_in(namespace)
-            .flat_map(|former| [&former.config.changed, &former.end.by]);
-        let audited = records
-            .iter()
-            .map(|record| (record.request.id, record.request.changeset_id));
+        let history = || {
+            let current = configs
+                .of_namespace(namespace)
+                .map(|config| &config.changed);
+            let former = configs
+                .former_in(namespace)
+                .flat_map(|former| [&former.config.changed, &former.end.by]);
+            current.chain(former)
+        };
+        let audited = || records.iter().map(|record| &record.request);
+        let changeset_of = |request_id| {
+            history()
+                .map(|by| (by.request_id, by.changeset_id))
+                .chain(audited().map(|request| (request.id, request.changeset_id)))
+                .find(|(known, _)| *known == Some(request_id))
+                .map(|(_, changeset_id)| changeset_id)
+        };
 
-        let changeset_id = current
-            .chain(former)
-            .map(|by| (by.request_id, by.changeset_id))
-            .chain(audited)
-            .find(|(request_id, _)| *request_id == Some(id))
-            .and_then(|(_, changeset_id)| changeset_id);
+        let changeset_id = changeset_of(id).unwrap_or(Some(id));
+        let is_ambiguous = changeset_id.is_some_and(|changeset| {
+            let authors = history().filter(|by| by.changeset_id == changeset_id);
+            let senders = audited().filter(|request| request.changeset_id == changeset_id);
+            changeset_of(changeset).is_some()
+                || has_several(authors.map(|by| &by.user))
+                || has_several(senders.map(|request| &request.user))
+        });
         Self {
             request_id: id,
-            changeset_id: changeset_id.unwrap_or(id),
+            changeset_id: changeset_id.filter(|_| !is_ambiguous),
+            is_ambiguous,
         }
     }
 
     fn includes(&self, request_id: Option<u64>, changeset_id: Option<u64>) -> bool {
-        request_id == Some(self.request_id) || changeset_id == Some(self.changeset_id)
+        request_id == Some(self.request_id)
+            || (changeset_id.is_some() && changeset_id == self.changeset_id)
+    }
+
+    /// Whether an applied MD5 is from this request or its changeset.
+    fn has_applied(&self, origin: &AppliedOrigin) -> bool {
+        !self.is_ambiguous && origin.id == self.changeset_id.unwrap_or(self.request_id)
     }
 
     fn has_made(&self, change: &ChangedBy) -> bool {
@@ -112,6 +134,12 @@ impl RequestScope {
     fn has_sent(&self, request: &AuditedRequest) -> bool {
         self.includes(request.id, request.changeset_id)
     }
+}
+
+/// Whether the items are not all equal.
+fn has_several<T: PartialEq>(mut items: impl Iterator<Item = T>) -> bool {
+    let first = items.next();
+    first.is_some_and(|first| items.any(|item| item != first))
 }
 
 /// The versions of a config around a request. Either may be missing from the history.
@@ -181,6 +209,7 @@ impl RequestChange<'_> {
         ConfigRevert {
             key,
             action,
+            restores_applied: !mode.is_update(),
             operation: operation.map(|write| write.with_mode(mode).expecting(expected)),
         }
     }
@@ -271,7 +300,7 @@ fn changes_of<'a>(
         {
             let change = changes.entry(config.key.clone()).or_default();
             if !is_own_version {
-                change.before.get_or_insert(config);
+                change.before = Some(config);
             }
             change.after = None;
             change.is_removal = end.is_removal;
@@ -281,7 +310,7 @@ fn changes_of<'a>(
 
     for applied in configs.applied_in(namespace) {
         if let Some(origin) = &applied.origin
-            && scope.includes(Some(origin.id), Some(origin.id))
+            && scope.has_applied(origin)
         {
             let change = changes.entry(applied.key.clone()).or_default();
             change.applied.get_or_insert_with(|| AppliedChange {
@@ -343,7 +372,7 @@ fn plan_revert(
             .into_iter()
             .map(|(key, change)| change.revert(configs, key, by))
             .collect(),
-        may_be_incomplete: may_miss_records(state, &records),
+        may_be_incomplete: scope.is_ambiguous || may_miss_records(state, &records),
     }
 }
 
@@ -390,14 +419,9 @@ impl ConfigOps<'_> {
         // The state is read first, so that the history is not behind its audit records.
         let state = self.ops.group.state().map_err(AuthError::from)?;
         let configs = self.ops.all_configs()?;
-        let reader = principal.clone();
         self.ops
             .work_on_configs(principal, move || {
-                let mut revert = plan_revert(&configs, &state, &namespace, id, &by);
-                revert
-                    .configs
-                    .retain(|config| reader.filter(OperationId::GetConfig, &config.key).is_some());
-                revert
+                plan_revert(&configs, &state, &namespace, id, &by)
             })
             .await
     }
