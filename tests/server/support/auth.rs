@@ -27,8 +27,6 @@ pub async fn start_as_recorded(password: &str) -> (EmbeddedNode, String) {
         (raw.auth, raw.admin_password) = ("on".parse().ok(), chosen);
     })
     .await;
-    // An earlier login would fail, and appear in the audit trail.
-    node.server().ready().await;
     let token = log_in(&node, "nacos", password).await;
     let key = json!({ "key": RECORDED_KEY });
     let (status, body) = ask(
@@ -108,8 +106,11 @@ pub async fn call_signed(
     answer.expect("answered").body
 }
 
-/// Logs in until it works, because the first admin is created after the start.
+/// Logs in, and returns the token. A busy node may throttle the first attempts.
 pub async fn log_in(node: &Node, user: &str, password: &str) -> String {
+    // Before the node has its first admin, a login would fail and appear in the audit trail.
+    node.wait_until_ready().await;
+
     let path = format!(
         "/nacos/v1/auth/users/login?{}",
         encoded(&[("username", user), ("password", password)])
