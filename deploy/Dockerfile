@@ -43,7 +43,7 @@ COPY --from=toolchain /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=binary /roster /usr/local/bin/roster
 USER 8848:8848
 WORKDIR /var/lib/roster
-# A container must listen on all addresses to be reachable. So clients need a login; see docs/guides/authentication.md.
+# A container must listen on all addresses to be reachable. So clients need credentials; see docs/guides/authentication.md.
 ENV ROSTER_HOST=0.0.0.0 \
     ROSTER_DATA=/var/lib/roster/data
 VOLUME /var/lib/roster

@@ -52,12 +52,15 @@ const BLOCKING_THREAD_KEEP_ALIVE: Duration = Duration::from_millis(100);
 /// disk, and would keep the node from reporting why it ends.
 const BLOCKING_TASKS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A service registry that speaks the Nacos naming protocol.
+/// Service discovery and dynamic configuration, compatible with Nacos.
 #[derive(Parser)]
 #[command(name = "roster", version, about)]
 #[command(after_help = "\
---server, -n, --json and the options for TLS may stand before or after the command:
-  roster --server n1,n2,n3 -n prod instance list orders")]
+Run `roster COMMAND --help` for details. --server, -n, --json and the TLS options
+may come before or after the command:
+  roster --server n1,n2,n3 -n prod instance list orders
+
+If authentication is enabled, run `roster login` or set ROSTER_LOGIN=user:password.")]
 struct Cli {
     #[command(subcommand)]
     command: Subcommands,
@@ -69,17 +72,20 @@ enum Subcommands {
     Server(Box<ServerArgs>),
     #[command(flatten)]
     Operator(Box<OperatorCommand>),
-    /// Load-test a Nacos-compatible server. Needs a build with `--features load`.
+    /// Load-test a Nacos-compatible server.
+    ///
+    /// Requires a build with `--features load`.
     Bench(Box<BenchArgs>),
-    /// Kill nodes while clients use a cluster, and check that nothing is lost or late.
+    /// Inject faults and verify that nothing is lost or late.
     #[cfg(unix)]
     Chaos(Box<roster_chaos::ChaosArgs>),
-    /// Print a script that completes commands in a shell.
+    /// Print a shell completion script.
     Completions {
         /// The shell.
         shell: manual::Shell,
     },
-    /// Print the release of this program. `roster cluster status` shows those of the nodes.
+    /// The same as --version.
+    #[command(hide = true)]
     Version,
     /// Write a man page for each command.
     #[command(hide = true)]
@@ -90,7 +96,8 @@ fn main() -> ExitCode {
     configure_allocator();
 
     let version: &str = release().leak();
-    let matches = roster_cli::parse_arguments(Cli::command().version(version));
+    let matches =
+        roster_cli::parse_arguments(manual::with_grouped_help(Cli::command()).version(version));
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
 
     let exit_code = run(cli, &matches).unwrap_or_else(|error| fail(&error));

@@ -6,6 +6,7 @@
 use std::{collections::BTreeSet, env, fs, path::Path};
 
 use clap::{Arg, Args, Command, CommandFactory};
+use roster_cli::manual;
 use roster_engine::acl::OperationId;
 use roster_runtime::metrics::names::{self, MetricDescription, MetricKind};
 
@@ -184,7 +185,8 @@ fn describe_subcommands(parent: &Command, path: &str, shared: &[String], lines: 
     {
         let path = format!("{path} {}", command.get_name());
         let about = command
-            .get_about()
+            .get_long_about()
+            .or(command.get_about())
             .map(ToString::to_string)
             .unwrap_or_default();
         lines.push(format!(
@@ -229,6 +231,32 @@ fn all_commands_are_documented() {
     )];
     describe_subcommands(&root, "roster", &shared, &mut lines);
     check_page("commands.md", &lines);
+}
+
+#[test]
+fn the_help_lists_each_command_once() {
+    let mut root = manual::with_grouped_help(Cli::command());
+    let help = root.render_help().to_string();
+
+    for command in Cli::command().get_subcommands() {
+        let start = format!("  {} ", command.get_name());
+        let count = help.lines().filter(|line| line.starts_with(&start)).count();
+        assert_eq!(count, usize::from(!command.is_hide_set()), "{start}");
+    }
+    assert!(help.lines().all(|line| line.len() <= 90), "{help}");
+}
+
+#[test]
+fn each_command_has_a_short_summary() {
+    let mut commands = vec![Cli::command()];
+    while let Some(command) = commands.pop() {
+        let summary = command.get_about().expect("a summary").to_string();
+        assert!(
+            summary.len() <= 70 && !summary.contains(". "),
+            "move the details to a second paragraph: {summary}"
+        );
+        commands.extend(command.get_subcommands().cloned());
+    }
 }
 
 #[test]

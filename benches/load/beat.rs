@@ -1,7 +1,7 @@
 //! `roster bench beat`: sends heartbeats for instances that were registered over HTTP.
 //!
 //! By default it sends them as fast as the server answers. With `--hold` each instance beats at the
-//! pace of real clients, and all instances must be healthy at the end. The instances are registered
+//! rate of real clients, and all instances must be healthy at the end. The instances are registered
 //! before and deregistered after the measurement.
 
 use std::{sync::Arc, time::Duration};
@@ -46,7 +46,7 @@ pub struct BeatWorkload {
 }
 
 impl BeatWorkload {
-    /// Refuses options that cannot work together.
+    /// Rejects options that cannot work together.
     fn check(&self) -> Result<()> {
         self.load.check()?;
         ensure!(self.services > 0, "--services must be at least 1");
@@ -91,7 +91,7 @@ pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResul
         });
     }
     let run = if args.hold {
-        measure_at_client_pace(session, args, workers).await?
+        measure_at_client_rate(session, args, workers).await?
     } else {
         closed_loop::measure(session, &args.load.length, workers).await?
     };
@@ -102,7 +102,7 @@ pub async fn run(session: &BenchSession, args: &BeatWorkload) -> Result<RunResul
 
 /// Measures `--hold`: each instance beats once per interval, as with real clients. Afterwards all
 /// instances must be healthy.
-async fn measure_at_client_pace(
+async fn measure_at_client_rate(
     session: &BenchSession,
     args: &BeatWorkload,
     workers: Vec<BeatWorker>,
@@ -113,14 +113,14 @@ async fn measure_at_client_pace(
     session.show_phase("beating", 0);
     let meter = session.meter()?;
     let begin = time::Instant::now();
-    let pace = BeatSchedule {
+    let schedule = BeatSchedule {
         begin,
         end: begin + args.load.length.duration,
         interval: args.interval,
     };
     let mut running = JoinSet::new();
     for worker in workers {
-        running.spawn(pace.send_beats(worker, Arc::clone(&session.tally)));
+        running.spawn(schedule.send_beats(worker, Arc::clone(&session.tally)));
     }
     let beats: Latencies = running.join_all().await.into_iter().sum();
     let usage = meter.read();
@@ -223,16 +223,16 @@ mod tests {
     #[test]
     fn every_instance_beats_once_an_interval() {
         let begin = time::Instant::now();
-        let pace = BeatSchedule {
+        let schedule = BeatSchedule {
             begin,
             end: begin,
             interval: Duration::from_secs(5),
         };
-        assert_eq!(pace.due(0, 100), begin);
-        assert_eq!(pace.due(50, 100), begin + Duration::from_millis(2_500));
+        assert_eq!(schedule.due(0, 100), begin);
+        assert_eq!(schedule.due(50, 100), begin + Duration::from_millis(2_500));
         assert_eq!(
-            pace.due(150, 100),
-            pace.due(50, 100) + Duration::from_secs(5)
+            schedule.due(150, 100),
+            schedule.due(50, 100) + Duration::from_secs(5)
         );
     }
 }

@@ -46,7 +46,7 @@ pub struct HoldWorkload {
 }
 
 impl HoldWorkload {
-    /// Refuses options that cannot work together.
+    /// Rejects options that cannot work together.
     fn check(&self) -> Result<()> {
         ensure!(
             self.connections > 0 && self.services > 0,

@@ -112,7 +112,7 @@ enum Workload {
     HttpRegister(http_register::HttpRegisterWorkload),
     /// Query one service over HTTP, as fast as the server answers
     HttpQuery(http_query::HttpQueryWorkload),
-    /// Send heartbeats over HTTP, as fast as the server answers or at the pace of real clients
+    /// Send heartbeats over HTTP, as fast as the server answers or at the rate of real clients
     Beat(beat::BeatWorkload),
     /// Change an instance and measure when each subscriber gets the push
     Push(push::PushWorkload),

@@ -10,7 +10,7 @@ use roster_process::{ResourceUsage, terminal::print};
 use serde::{Serialize, Serializer};
 use serde_json::{Map, Value};
 
-use crate::verdict::{GeneratorPace, Verdict};
+use crate::verdict::{GeneratorTiming, Verdict};
 
 /// Latencies in microseconds with three digits. The longest is one hour.
 pub type Latencies = Histogram<u64>;
@@ -84,7 +84,7 @@ pub struct RunResult {
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notes: Vec<String>,
     #[serde(skip)]
-    generator: GeneratorPace,
+    generator: GeneratorTiming,
 }
 
 /// Values with names, in the order in which they are printed.
@@ -149,7 +149,7 @@ impl RunResult {
             figures: Figures::default(),
             heading: None,
             notes: tally.notes(),
-            generator: GeneratorPace::OnTime,
+            generator: GeneratorTiming::OnTime,
         };
 
         if let Some(cpu) = usage.cpu {
@@ -164,7 +164,7 @@ impl RunResult {
         run.count_if_known("server_rss_bytes_before", usage.resident_before);
         run.count_if_known("server_rss_bytes_after", usage.resident_after);
 
-        for (status, count) in tally.refusals() {
+        for (status, count) in tally.rejections() {
             run.count(&format!("errors_{status}"), count);
         }
         run
@@ -185,7 +185,7 @@ impl RunResult {
 
     /// Makes the run inconclusive, because the load generator was the bottleneck.
     pub(crate) fn mark_generator_late(&mut self, reason: &str) {
-        self.generator = GeneratorPace::Late;
+        self.generator = GeneratorTiming::Late;
         self.notes.push(format!("inconclusive: {reason}"));
     }
 

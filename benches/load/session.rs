@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_servers_are_refused() {
+    fn impossible_servers_are_rejected() {
         assert!(uri("host:port").is_err());
         assert!(uri("host:65000").is_err());
         assert!(uri(":8848").is_err());

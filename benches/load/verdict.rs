@@ -30,11 +30,11 @@ pub(crate) enum Verdict {
 
 impl Verdict {
     /// The verdict of a run that had failures or not, and whose generator kept up or not.
-    pub(crate) fn judge(has_failures: bool, generator: GeneratorPace) -> Self {
+    pub(crate) fn judge(has_failures: bool, generator: GeneratorTiming) -> Self {
         match generator {
-            GeneratorPace::Late => Self::Inconclusive,
-            GeneratorPace::OnTime if has_failures => Self::Failed,
-            GeneratorPace::OnTime => Self::Passed,
+            GeneratorTiming::Late => Self::Inconclusive,
+            GeneratorTiming::OnTime if has_failures => Self::Failed,
+            GeneratorTiming::OnTime => Self::Passed,
         }
     }
 
@@ -58,13 +58,13 @@ impl Verdict {
 
 /// Whether the load generator kept up with its work.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum GeneratorPace {
+pub(crate) enum GeneratorTiming {
     #[default]
     OnTime,
     Late,
 }
 
-impl GeneratorPace {
+impl GeneratorTiming {
     pub(crate) fn late_if(is_late: bool) -> Self {
         if is_late { Self::Late } else { Self::OnTime }
     }

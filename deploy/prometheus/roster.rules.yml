@@ -24,14 +24,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} may run out of memory: a peak can need {{ $value | humanize1024 }}B"
-      description: Its limit leaves no room for a burst of writes or a snapshot. Raise it on all nodes; roster doctor says how far.
+      description: Its limit leaves no headroom for a burst of writes or a snapshot. Raise it on all nodes; roster doctor says how far.
   - alert: RosterNotServing
     expr: roster_phase{phase="serving"} == 0
     for: 2m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has not been ready for 2 min"
-      description: A starting node waits for the instances of the others for at most startup_sync_timeout. Until then it refuses clients.
+      description: A starting node waits for the instances of the others for at most startup_sync_timeout. Until then it rejects clients.
   - alert: RosterOverloaded
     expr: roster_queue_delay_seconds > 0.1
     for: 2m
@@ -48,19 +48,19 @@ groups:
       description: At the limit, new work is rejected. roster doctor names the largest holder, and the setting to raise.
   - alert: RosterShedsLoad
     # A burst may begin and end between two scrapes of the gauge.
-    expr: sum without (budget) (rate(roster_refused_messages_total{budget=~"node|connection"}[5m])) > 0 or rate(roster_shed_connections_total[5m]) > 0
+    expr: sum without (budget) (rate(roster_rejected_messages_total{budget=~"node|connection"}[5m])) > 0 or rate(roster_shed_connections_total[5m]) > 0
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has been rejecting or disconnecting a caller for 10 min"
       description: The caller has reached its share of max_inflight_bytes, or the limit of one connection. See roster doctor and the log of the node.
   - alert: RosterThrottlesLogins
-    expr: sum without (budget) (rate(roster_refused_messages_total{budget="passwords"}[5m])) > 0
+    expr: sum without (budget) (rate(roster_rejected_messages_total{budget="passwords"}[5m])) > 0
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has been throttling password checks for 10 min"
-      description: Somebody may be guessing passwords. roster user refused lists the failed logins.
+      description: Somebody may be guessing passwords. roster user denied lists the failed logins.
   - alert: RosterThrottlesDns
     expr: sum without (result) (rate(roster_dns_queries_total{result="limited"}[5m])) > 0
     for: 10m
@@ -74,7 +74,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "{{ $value }} members are down"
-      description: roster cluster status shows which ones. The instances of their clients expire if these do not reconnect.
+      description: roster status shows which ones. The instances of their clients expire if these do not reconnect.
   - alert: RosterMemberSuspect
     expr: roster_peers{state="suspect"} > 0
     for: 5m
@@ -95,7 +95,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} sees {{ $value }} clocks that differ too much from its own"
-      description: roster cluster status shows which ones. Correct these clocks.
+      description: roster status shows which ones. Correct these clocks.
   - alert: RosterCertificateExpires
     expr: roster_certificate_expiration_timestamp_seconds - time() < 14 * 86400
     labels: {severity: warning}
@@ -111,14 +111,14 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "read-only: no quorum"
-      description: Too few voters run, reach each other and can write to their disks. roster cluster status shows which ones.
+      description: Too few voters run, reach each other and can write to their disks. roster status shows which ones.
   - alert: RosterNoFailureTolerance
     expr: max by (job) (roster_failure_tolerance) == 0 and max by (job) (roster_raft_members{suffrage="voter"}) >= 3
     for: 10m
     labels: {severity: warning}
     annotations:
       summary: "the cluster survives no further failure"
-      description: Restart no healthy voter. roster cluster status shows what to repair.
+      description: Restart no healthy voter. roster status shows what to repair.
   - alert: RosterStoreStalled
     expr: avg_over_time(roster_node_health{state="store-stalled"}[2m]) > 0.5
     for: 30s
@@ -132,14 +132,14 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} has not been healthy for 5 min"
-      description: Its persistent data may be old. roster cluster status shows its state, and roster doctor says what to do.
+      description: Its persistent data may be old. roster status shows its state, and roster doctor says what to do.
   - alert: RosterKeyRotationFailed
     expr: roster_raft_problem{kind="old-key"} == 1
     for: 1m
     labels: {severity: warning}
     annotations:
       summary: "the store of {{ $labels.instance }} does not have the new key"
-      description: Keep the old key. Make room for a copy of the store, and restart the node.
+      description: Keep the old key. Free disk space for a copy of the store, and restart the node.
   - alert: RosterNoLeader
     expr: sum by (job) (roster_raft_is_leader) == 0
     for: 30s
@@ -152,14 +152,14 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: "the store of {{ $labels.instance }} failed"
-      description: It does not take part in the Raft group until it is repaired and restarted. roster cluster status says why.
+      description: It does not take part in the Raft group until it is repaired and restarted. roster status says why.
   - alert: RosterNotAMember
     expr: roster_raft_state{state=~"waiting|removed"} == 1
     for: 5m
     labels: {severity: warning}
     annotations:
       summary: "{{ $labels.instance }} is not a member of the Raft group ({{ $labels.state }})"
-      description: roster cluster status says what it waits for. A new cluster needs all nodes in --peers.
+      description: roster status says what it waits for. A new cluster needs all nodes in --peers.
   - alert: RosterBackupOld
     # The metric appears with the first scheduled backup. A node that lags may not know of the newest one.
     expr: time() - max by (job) (roster_backup_last_success_timestamp_seconds) > 26 * 3600
@@ -207,7 +207,7 @@ groups:
     expr: roster_raft_problem{kind=~"diverged|states-differ"} == 1
     labels: {severity: critical}
     annotations:
-      summary: "the persistent data of {{ $labels.instance }} differs from that of other members"
+      summary: "the persistent data of {{ $labels.instance }} differs from other members'"
       description: It does not serve this data. Keep its data directory. roster doctor says what to do.
   - alert: RosterSeparateCluster
     expr: roster_raft_problem{kind=~"separate-cluster|foreign-nodes|wrong-address"} == 1
@@ -226,7 +226,7 @@ groups:
 - name: roster-clients
   rules:
   - alert: RosterServiceOutage
-    # Each node knows only its own callers, so one node with callers is enough. Without a login for the scrapes,
+    # Each node knows only its own callers, so one node with callers is enough. Without credentials for the scrapes,
     # the labels namespace, group and service are missing: see docs/guides/monitor.md.
     expr: >-
       max by (job, namespace, group, service, reason) (sum by (job, instance, namespace, group, service, reason)
@@ -235,7 +235,7 @@ groups:
     labels: {severity: critical}
     annotations:
       summary: >-
-        no callable instance is left of {{ or $labels.service (print $value " services") }}{{ with $labels.namespace }} in {{ . }}{{ end }}
+        no available instance is left of {{ or $labels.service (print $value " services") }}{{ with $labels.namespace }} in {{ . }}{{ end }}
         ({{ $labels.reason }})
       description: roster service losses and the first page of the console name the callers, and a common cause.
   - alert: RosterInstancesLost
@@ -258,7 +258,7 @@ groups:
       description: The time from a change to the acknowledgement of a subscriber. Slow subscribers may be the reason; see RosterPushesFail too.
   - alert: RosterPushesFail
     expr: >-
-      sum by (job, instance) (rate(roster_pushes_total{result=~"refused|timed-out|oversized"}[5m]))
+      sum by (job, instance) (rate(roster_pushes_total{result=~"rejected|timed-out|oversized"}[5m]))
       > 0.05 * sum by (job, instance) (rate(roster_pushes_sent_total[5m]))
     for: 10m
     labels: {severity: warning}
@@ -309,7 +309,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: "Callers use the site {{ $labels.origin }} instead of their own"
-      description: This site lacks healthy instances of some services. roster site status names them.
+      description: This site has too few healthy instances of some services. roster site status names them.
   - alert: RosterServerErrors
     expr: >-
       sum by (job, instance) (rate(roster_http_requests_total{status="5xx",operation!="isReady"}[5m]))
@@ -317,5 +317,5 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: "more than 5 % of HTTP requests to {{ $labels.instance }} are refused or fail"
+      summary: "more than 5 % of HTTP requests to {{ $labels.instance }} are rejected or fail"
       description: roster_http_requests_total shows which operations.

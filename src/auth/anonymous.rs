@@ -28,7 +28,7 @@ impl Credentials<'_> {
     }
 }
 
-/// What a caller without a login can do about a refusal. Empty for all other accounts.
+/// What a caller without a login can do about a rejection. Empty for all other accounts.
 pub(super) fn advice(denied: &Account) -> &'static str {
     if denied.is_anonymous() {
         " Log in, or ask an admin to give the permission to the role ROLE_ANONYMOUS."

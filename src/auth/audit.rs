@@ -58,10 +58,10 @@ const TRIM_OPERATION: &str = "trim";
 /// The member of `request` that marks the failed logins of a user that exists.
 pub(crate) const USER_EXISTS: &str = "userExists";
 
-/// A change, or refused requests of one kind within a minute.
+/// A change, or rejected requests of one kind within a minute.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct AuditEntry {
-    /// Identifies the request in the whole cluster. Counted refusals and changes that the cluster
+    /// Identifies the request in the whole cluster. Counted rejections and changes that the cluster
     /// has made by itself have none. The API calls it `requestId`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(skip)]
@@ -210,7 +210,7 @@ impl AuditEntry {
         }
         let asked = params.join(" ");
 
-        // Only refusals are counted together.
+        // Only rejections are counted together.
         let count = self.count;
         if count > 1 {
             return phrase!(language, "audit-rejected-repeatedly", count, asked);
@@ -243,7 +243,7 @@ impl AuditEntry {
         changes.join(", ")
     }
 
-    /// Whose quota in the trail the entry uses: that of its user and operation. All refusals of a
+    /// Whose quota in the trail the entry uses: that of its user and operation. All rejections of a
     /// user share one quota. The failed logins of each existing user have their own.
     fn into_retention_key(self) -> (Option<CompactString>, Option<CompactString>) {
         if self.status == 403 && self.request[USER_EXISTS] == true {
@@ -364,7 +364,7 @@ pub struct AuditTrail {
 
 impl AuditTrail {
     /// Creates the audit trail whose files are in the data directory `dir`, and starts the thread
-    /// that writes them. No file is opened yet. Fails if the system refuses another thread.
+    /// that writes them. No file is opened yet. Fails if the system rejects another thread.
     pub fn start(dir: &Path) -> io::Result<Arc<Self>> {
         Self::start_with_limits(dir, FILE_BYTES, QUEUE_LIMITS)
     }
@@ -967,7 +967,10 @@ mod tests {
             of(json!({}), json!({}), 200),
             r#"no visible change: serviceName="a""#
         );
-        assert_eq!(of(json!({}), json!({}), 400), r#"refused: serviceName="a""#);
+        assert_eq!(
+            of(json!({}), json!({}), 400),
+            r#"rejected: serviceName="a""#
+        );
         assert_eq!(of(Value::Null, Value::Null, 200), r#"serviceName="a""#);
     }
 

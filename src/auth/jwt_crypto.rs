@@ -121,7 +121,7 @@ impl Verifier<Vec<u8>> for PublicKey {
         let verified = match self.key.kind() {
             DecodingKeyKind::RsaModulusExponent { n, e } if family == AlgorithmFamily::Rsa => {
                 let key = RsaPublicKeyComponents {
-                    // Some providers put a zero byte before the modulus, which ring refuses.
+                    // Some providers put a zero byte before the modulus, which ring rejects.
                     n: n.strip_prefix(&[0]).unwrap_or(n),
                     e: e.as_slice(),
                 };

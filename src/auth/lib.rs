@@ -3,7 +3,7 @@
 //! Follow a request that publishes a config. The API passes its token to
 //! [`Authorizer::authenticate`], which verifies it and returns the sender as a [`Principal`].
 //! [`Principal::authorize`] looks up what the operation needs (`engine/acl/operation.rs`), and
-//! compares that with the user's current permissions. A refusal is recorded for operators.
+//! compares that with the user's current permissions. A rejection is recorded for operators.
 //! Otherwise the decoded request is wrapped in [`Authorized`]; handlers read and write only with
 //! such a proof. Finally a [`Writer`] commits the change through Raft, and writes it to the audit
 //! trail. Start in `permission_check.rs` and `writer.rs`.
@@ -15,7 +15,7 @@
 //! - `anonymous.rs`: applications without a login, in the namespaces that the settings open.
 //! - `revocation.rs` applies changed permissions to connected clients. `user_clients.rs` tells
 //!   beforehand which clients that would hurt, and which still use an old password.
-//! - `audit.rs` records changes, and `refusals.rs` refused requests.
+//! - `audit.rs` records changes, and `rejections.rs` rejected requests.
 
 mod admin_reset;
 mod anonymous;
@@ -26,7 +26,7 @@ mod jwt_crypto;
 pub mod oidc;
 mod password;
 mod permission_check;
-mod refusals;
+mod rejections;
 mod revocation;
 pub mod shown_values;
 mod token;
@@ -45,8 +45,8 @@ use compact_str::CompactString;
 pub use first_admin::{FirstAdmin, PASSWORD_FILE};
 pub use password::{PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, check_new_password};
 pub use permission_check::{Authorized, COMMAND_LINE_AGENT, Principal};
-pub use refusals::Refusal;
-use refusals::Refusals;
+pub use rejections::Rejection;
+use rejections::Rejections;
 use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{
     acl::{AccessRules, AccessTarget, Account, AnonymousAccess, OperationId, Session},
@@ -83,9 +83,9 @@ roster_model::catalog!("auth");
 pub enum AuthMode {
     /// Everybody may do everything.
     Off,
-    /// Everybody may do everything, and the node records who would be refused.
+    /// Everybody may do everything, and the node records who would be rejected.
     Observe,
-    /// Requests without permission are refused.
+    /// Requests without permission are rejected.
     On,
 }
 
@@ -125,7 +125,7 @@ pub enum Credentials<'a> {
     Password { user: &'a str, password: &'a str },
 }
 
-/// Why a request is refused. The first words are those of Nacos.
+/// Why a request is rejected. The first words are those of Nacos.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AuthError {
     /// The request has no token, or the user or the password is wrong.
@@ -176,7 +176,7 @@ pub struct IssuedToken {
     pub lifetime: u64,
 }
 
-/// How often refusals are written to the audit trail.
+/// How often rejections are written to the audit trail.
 const AUDIT_PAUSE: Duration = Duration::from_secs(60);
 
 /// The token for users that are unknown while permissions are not needed. Nacos has the same one.
@@ -192,7 +192,7 @@ pub struct Authorizer {
     oidc: Option<OidcProvider>,
     /// `None` if all callers need a login.
     anonymous: Option<AnonymousAccess>,
-    refusals: Refusals,
+    rejections: Rejections,
     identities: SeenIdentities,
     http_clients: HttpClients,
     /// Tells streams that users or permissions changed.
@@ -246,7 +246,7 @@ impl Authorizer {
             tokens: VerifiedTokens::default(),
             oidc: None,
             anonymous: None,
-            refusals: Refusals::default(),
+            rejections: Rejections::default(),
             identities: SeenIdentities::default(),
             http_clients: HttpClients::default(),
             changes: watch::Sender::new(()),
@@ -356,7 +356,7 @@ impl Authorizer {
 
     /// Checks the token or the password of a request from `address`, and returns its sender. Never
     /// fails: missing or wrong credentials give a principal without a session, and the reason is
-    /// reported when an operation is refused. While authentication is off, nothing is checked and
+    /// reported when an operation is rejected. While authentication is off, nothing is checked and
     /// every sender is trusted.
     pub async fn authenticate(
         self: &Arc<Self>,
@@ -371,10 +371,10 @@ impl Authorizer {
             let is_guess =
                 matches!(login, Err(AuthError::NoLogin)) && self.rules().password(user).is_some();
             let principal = self.principal(address, || login.map(|(session, _)| session));
-            // Any request can try a password, and its own refusal does not name the user.
+            // Any request can try a password, and its own rejection does not name the user.
             if is_guess {
                 let target = AccessTarget::Account(user.into());
-                self.note_refusal(&AuthError::NoLogin, OperationId::Login, &target, &principal);
+                self.note_rejection(&AuthError::NoLogin, OperationId::Login, &target, &principal);
             }
             return principal;
         }
@@ -560,7 +560,7 @@ impl Authorizer {
     /// Records that a request of `sender` lacks a permission. Returns `error` if authentication is
     /// enforced, and `Ok` if it is only observed. A node that may not know the current users
     /// reports that it is unavailable instead.
-    fn refuse_if_enforced(
+    fn reject_if_enforced(
         &self,
         error: AuthError,
         operation: OperationId,
@@ -571,7 +571,7 @@ impl Authorizer {
             self.require_current_users()?;
         }
 
-        self.note_refusal(&error, operation, target, sender);
+        self.note_rejection(&error, operation, target, sender);
 
         if self.mode == AuthMode::On {
             Err(error)
@@ -580,7 +580,7 @@ impl Authorizer {
         }
     }
 
-    fn note_refusal(
+    fn note_rejection(
         &self,
         why: &AuthError,
         operation: OperationId,
@@ -588,11 +588,11 @@ impl Authorizer {
         sender: &Principal,
     ) {
         let now = self.runtime.clock().now();
-        let mut refusal = Refusal::new(now, why, operation, target, sender.address);
-        refusal.is_interactive = sender.is_interactive;
-        refusal.is_guess = operation == OperationId::Login
+        let mut rejection = Rejection::new(now, why, operation, target, sender.address);
+        rejection.is_interactive = sender.is_interactive;
+        rejection.is_guess = operation == OperationId::Login
             && matches!(target, AccessTarget::Account(name) if self.rules().password(name).is_some());
-        self.refusals.note(refusal);
+        self.rejections.note(rejection);
     }
 
     /// Waits until this node knows the users of its cluster. There is no timeout.
@@ -660,7 +660,7 @@ impl Authorizer {
         let name = &user[..user.floor_char_boundary(limits::ACCOUNT_NAME)];
         issued
             .await
-            .map_err(|error| self.refuse_login(error, &AccessTarget::Account(name.into()), sender))
+            .map_err(|error| self.reject_login(error, &AccessTarget::Account(name.into()), sender))
     }
 
     /// Like [`Authorizer::log_in`], but while authentication is not enforced, a failed login gets a
@@ -691,19 +691,19 @@ impl Authorizer {
         session: Result<Session, OidcError>,
         sender: &Principal,
     ) -> Result<IssuedToken, AuthError> {
-        let session = session.map_err(|error| self.refuse_sign_in(error, sender))?;
+        let session = session.map_err(|error| self.reject_sign_in(error, sender))?;
         self.admit_identity(&self.rules(), &session)
-            .map_err(|error| self.refuse_sign_in(error, sender))?;
+            .map_err(|error| self.reject_sign_in(error, sender))?;
         self.issue_token(&session, Millis::MAX).await
     }
 
     /// Records a failed step of a sign-in at the provider, and returns the error for the caller.
-    fn refuse_sign_in(&self, error: OidcError, sender: &Principal) -> AuthError {
-        self.refuse_login(error.into(), &AccessTarget::Server, sender)
+    fn reject_sign_in(&self, error: OidcError, sender: &Principal) -> AuthError {
+        self.reject_login(error.into(), &AccessTarget::Server, sender)
     }
 
     /// Records a failed login for operators, and returns the error for the caller.
-    fn refuse_login(
+    fn reject_login(
         &self,
         error: AuthError,
         target: &AccessTarget,
@@ -712,7 +712,7 @@ impl Authorizer {
         if self.mode == AuthMode::Off {
             return error;
         }
-        self.refuse_if_enforced(error.clone(), OperationId::Login, target, sender)
+        self.reject_if_enforced(error.clone(), OperationId::Login, target, sender)
             .err()
             .unwrap_or(error)
     }
@@ -770,33 +770,33 @@ impl Authorizer {
         ))
     }
 
-    /// Writes the number of refused requests of each kind to the audit trail, once a minute. Writes
-    /// nothing unless authentication is enforced. Never returns.
-    pub async fn audit_refusals(&self) {
+    /// Writes the number of rejected requests of each kind to the audit trail, once a minute.
+    /// Writes nothing unless authentication is enforced. Never returns.
+    pub async fn audit_rejections(&self) {
         loop {
             tokio::time::sleep(AUDIT_PAUSE).await;
-            let refusals = self.refusals.take_unaudited();
-            if self.mode == AuthMode::On && !refusals.is_empty() {
+            let rejections = self.rejections.take_unaudited();
+            if self.mode == AuthMode::On && !rejections.is_empty() {
                 self.audit
-                    .write(refusals.iter().map(AuditEntry::from).collect())
+                    .write(rejections.iter().map(AuditEntry::from).collect())
                     .await;
             }
         }
     }
 
-    /// The requests that this node has refused lately, or would have refused in the mode `observe`.
-    /// Equal ones are grouped, and the newest come first.
-    pub fn refusals(&self) -> Vec<Refusal> {
-        self.refusals.all()
+    /// The requests that this node has rejected lately, or would have rejected in the mode
+    /// `observe`. Equal ones are grouped, and the newest come first.
+    pub fn rejections(&self) -> Vec<Rejection> {
+        self.rejections.all()
     }
 
     /// The registrations of applications for a service that this node has denied lately. Empty in
     /// the mode `observe`, in which they succeed.
-    pub fn denied_registrations(&self, service: &roster_model::ServiceKey) -> Vec<Refusal> {
+    pub fn denied_registrations(&self, service: &roster_model::ServiceKey) -> Vec<Rejection> {
         if self.mode != AuthMode::On {
             return Vec::new();
         }
-        self.refusals
+        self.rejections
             .of_registrations(&AccessTarget::Services(service.into()))
     }
 }

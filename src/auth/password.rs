@@ -11,7 +11,9 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use ring::hmac;
 use roster_model::limits;
-use roster_runtime::{FairQueue, KeyedLock, QuotaKey, Turn, admission::Admission, metrics::names};
+use roster_runtime::{
+    FairPermit, FairQueue, KeyedLock, QuotaKey, admission::Admission, metrics::names,
+};
 use thiserror::Error;
 use tokio::time::{Instant, timeout_at};
 
@@ -22,7 +24,7 @@ const MAX_CACHED_CHECKS: usize = 10_000;
 /// Shortest password that the console and the command line set, in characters. The API of Nacos
 /// accepts any.
 pub const PASSWORD_CHARACTERS: usize = 8;
-/// How long a check waits for its turn.
+/// How long a check waits for its permit.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Checked for unknown users, so that the time of the answer does not tell whether a user exists.
 /// Nobody knows the password.
@@ -33,7 +35,7 @@ const DUMMY_HASH: &str = "$argon2id$v=19$m=19456,t=2,\
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum PasswordError {
     /// Too many passwords are being checked.
-    #[error("too many logins at the same time; try again in a moment")]
+    #[error("too many concurrent logins; try again in a moment")]
     Busy,
     /// The password is empty or too long.
     #[error("a password must have 1 to {PASSWORD_BYTES} bytes")]
@@ -52,7 +54,7 @@ impl From<getrandom::Error> for PasswordError {
     }
 }
 
-/// Refuses a new password that has fewer than 8 characters, or is too long to be hashed. Roster's
+/// Rejects a new password that has fewer than 8 characters, or is too long to be hashed. Roster's
 /// own API and commands check this; the Nacos API accepts shorter passwords.
 pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
     if password.chars().count() < PASSWORD_CHARACTERS {
@@ -77,8 +79,8 @@ pub(crate) struct Passwords {
     /// can be guessed offline.
     key: hmac::Key,
     checked: Arc<Mutex<HashMap<LoginDigest, bool>>>,
-    /// One password is checked at a time. Addresses take turns, and within an address the names of
-    /// users do.
+    /// One password is checked at a time. Addresses are scheduled fairly, and within an address the
+    /// names of users do.
     queue: FairQueue,
     admission: Arc<Admission>,
     names: KeyedLock<(IpAddr, CompactString)>,
@@ -102,7 +104,7 @@ impl Passwords {
     /// as long and fails.
     ///
     /// Results are cached, and other checks run one at a time because hashing is slow. Fails with
-    /// `Busy` if the turn does not come in time.
+    /// `Busy` if the permit is not granted in time.
     pub(crate) async fn check(
         &self,
         from: IpAddr,
@@ -130,19 +132,21 @@ impl Passwords {
         }
 
         // Second queue: all addresses. A timeout here counts only if the result is still unknown.
-        let turn = self.turn(QuotaKey::Anonymous(from.into()), deadline).await;
+        let permit = self
+            .acquire(QuotaKey::Anonymous(from.into()), deadline)
+            .await;
         if let Some(is_right) = self.remembered(&fingerprint) {
             return Ok(is_right);
         }
 
-        self.hash_and_compare(turn?, fingerprint, password, hash)
+        self.hash_and_compare(permit?, fingerprint, password, hash)
             .await
     }
 
     /// The slow part of [`Self::check`]: compares on a blocking thread, and caches the result.
     fn hash_and_compare(
         &self,
-        turn: Turn,
+        permit: FairPermit,
         fingerprint: LoginDigest,
         password: &str,
         hash: Option<&str>,
@@ -158,22 +162,22 @@ impl Passwords {
             let began = Instant::now();
             let is_right = matches_hash(&password, &hash) && user_exists;
 
-            // Cache the result before the turn ends, and even if the caller has gone, so that
-            // nobody repeats this check.
+            // Cache the result before the permit is released, and even if the caller has gone, so
+            // that nobody repeats this check.
             remember(&mut checked.lock(), fingerprint, is_right);
 
             // Right passwords need no throttle: there is only one for each user, and it is
             // remembered.
             if !is_right {
-                throttle(&admission, turn, began.elapsed());
+                throttle(&admission, permit, began.elapsed());
             }
             is_right
         }))
     }
 
-    /// Hashes a new password on a blocking thread, when the quota key `by` has its turn. Fails with
-    /// `Busy` if the turn does not come in time, and with `Length` if the password is empty or too
-    /// long.
+    /// Hashes a new password on a blocking thread, when the quota key `by` has its permit. Fails
+    /// with `Busy` if the permit is not granted in time, and with `Length` if the password is empty
+    /// or too long.
     pub(crate) fn hash<'a>(
         &'a self,
         by: QuotaKey,
@@ -181,12 +185,12 @@ impl Passwords {
     ) -> BoxFuture<'a, Result<String, PasswordError>> {
         Box::pin(async move {
             let password = password.to_owned();
-            let turn = self.turn(by, Instant::now() + QUEUE_TIMEOUT).await?;
+            let permit = self.acquire(by, Instant::now() + QUEUE_TIMEOUT).await?;
             let admission = self.admission.clone();
             off_thread(move || {
                 let began = Instant::now();
                 let hash = hash_password(&password);
-                throttle(&admission, turn, began.elapsed());
+                throttle(&admission, permit, began.elapsed());
                 hash
             })
             .await?
@@ -210,17 +214,22 @@ impl Passwords {
         self.checked.lock().get(fingerprint).copied()
     }
 
-    /// Waits for the exclusive turn to compute a password hash. Fails with `Busy` at the deadline.
-    async fn turn(&self, quota_key: QuotaKey, deadline: Instant) -> Result<Turn, PasswordError> {
-        timeout_at(deadline, self.queue.turn(quota_key))
+    /// Waits for the exclusive permit to compute a password hash. Fails with `Busy` at the
+    /// deadline.
+    async fn acquire(
+        &self,
+        quota_key: QuotaKey,
+        deadline: Instant,
+    ) -> Result<FairPermit, PasswordError> {
+        timeout_at(deadline, self.queue.acquire(quota_key))
             .await
             .map_err(|_| throttled())
     }
 }
 
-/// Counts a check that has not got its turn in time, and returns its error.
+/// Counts a check that has not got its permit in time, and returns its error.
 fn throttled() -> PasswordError {
-    metrics::counter!(names::REFUSED_MESSAGES, "budget" => "passwords").increment(1);
+    metrics::counter!(names::REJECTED_MESSAGES, "budget" => "passwords").increment(1);
     PasswordError::Busy
 }
 
@@ -235,21 +244,21 @@ fn remember(cache: &mut HashMap<LoginDigest, bool>, fingerprint: LoginDigest, is
     cache.insert(fingerprint, is_right);
 }
 
-/// Releases the turn to hash, after work that `took` this long. If the node is saturated, a
-/// background task keeps the turn for three times as long, because hashing competes with the worker
-/// threads. That pause is at most half of [`QUEUE_TIMEOUT`], so that one wrong password does not
-/// make the next caller time out.
-fn throttle(admission: &Admission, turn: Turn, took: Duration) {
+/// Releases the permit to hash, after work that `took` this long. If the node is saturated, a
+/// background task keeps the permit for three times as long, because hashing competes with the
+/// worker threads. That pause is at most half of [`QUEUE_TIMEOUT`], so that one wrong password does
+/// not make the next caller time out.
+fn throttle(admission: &Admission, permit: FairPermit, took: Duration) {
     if admission.is_saturated() {
         tokio::spawn(async move {
             tokio::time::sleep((took * 3).min(QUEUE_TIMEOUT / 2)).await;
-            drop(turn);
+            drop(permit);
         });
     }
 }
 
-/// Runs a hash function on a blocking thread. `work` owns the [`Turn`], so the turn lasts even if
-/// the caller stops waiting.
+/// Runs a hash function on a blocking thread. `work` owns the [`FairPermit`], so the permit lasts
+/// even if the caller stops waiting.
 async fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, PasswordError> {
@@ -312,14 +321,14 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_login_that_has_just_been_checked_does_not_wait_for_a_turn() {
+    async fn a_login_that_has_just_been_checked_does_not_wait_for_a_permit() {
         let passwords = Passwords::new(&[1; 32], Arc::default());
         let hash = hash_password("pass").expect("hashed");
         let login = || passwords.check(HERE, "ann", "pass", Some(&hash));
-        // Another caller gets the turn after the first login, and keeps it.
-        let other = passwords.queue.turn(QuotaKey::Address(HERE.into()));
+        // Another caller gets the permit after the first login, and keeps it.
+        let other = passwords.queue.acquire(QuotaKey::Address(HERE.into()));
         let began = Instant::now();
-        let (first, second, _turn) = tokio::join!(login(), login(), other);
+        let (first, second, _permit) = tokio::join!(login(), login(), other);
         assert_eq!(
             (first, second, began.elapsed()),
             (Ok(true), Ok(true), Duration::ZERO)

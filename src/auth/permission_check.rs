@@ -71,14 +71,14 @@ pub struct Principal {
     pub(super) authorizer: Arc<Authorizer>,
     pub(super) identity: PrincipalKind,
     pub(super) address: IpAddr,
-    /// Whether it is a person with a browser or the command line. This only decides how refusals
+    /// Whether it is a person with a browser or the command line. This only decides how rejections
     /// are reported.
     pub(super) is_interactive: bool,
 }
 
 impl Principal {
     /// Marks the sender as a person if its `User-Agent` is a browser or Roster's command line. That
-    /// affects only how refusals are reported.
+    /// affects only how rejections are reported.
     pub fn with_agent(self, agent: &str) -> Self {
         Self {
             is_interactive: agent.starts_with("Mozilla/") || agent.starts_with(COMMAND_LINE_AGENT),
@@ -146,7 +146,7 @@ impl Principal {
         for operation in [operation].into_iter().chain(implied) {
             if let Err(error) = self.decide(operation, &value) {
                 self.authorizer
-                    .refuse_if_enforced(error, operation, &value.target(), self)?;
+                    .reject_if_enforced(error, operation, &value.target(), self)?;
             }
         }
         Ok(Authorized { value })
@@ -159,14 +159,15 @@ impl Principal {
             .then_some(Authorized { value })
     }
 
-    /// Whether the sender may see a service and subscribe to it. Records no refusal, so it suits
+    /// Whether the sender may see a service and subscribe to it. Records no rejection, so it suits
     /// filtering lists.
     pub fn may_read(&self, service: &ServiceKey) -> bool {
         self.filter(OperationId::Subscribe, service).is_some()
     }
 
     /// Whether the sender may ask what is wrong with the cluster. Findings name services and
-    /// configs of any namespace, so that needs the permission to read them all. Records no refusal.
+    /// configs of any namespace, so that needs the permission to read them all. Records no
+    /// rejection.
     pub fn may_get_doctor_report(&self) -> bool {
         AccessTarget::everything()
             .into_iter()
@@ -182,7 +183,7 @@ impl Principal {
                 .is_some_and(|session| self.authorizer.rules().is_admin(&session.user))
     }
 
-    /// Refuses a sender without a login if the operation needs one. This comes before the work of
+    /// Rejects a sender without a login if the operation needs one. This comes before the work of
     /// decoding a request.
     pub fn require_login(&self, operation: OperationId) -> Result<(), AuthError> {
         if self.is_restricted() && self.session().is_none() {
@@ -191,7 +192,7 @@ impl Principal {
         Ok(())
     }
 
-    /// Like [`Self::require_login`], but also refuses a user whose permissions cannot allow the
+    /// Like [`Self::require_login`], but also rejects a user whose permissions cannot allow the
     /// operation, whatever its target is. This comes before the work of decoding a large request.
     pub fn require_some_permission(&self, operation: OperationId) -> Result<(), AuthError> {
         self.require_login(operation)?;
@@ -207,13 +208,13 @@ impl Principal {
         if !is_possible && let Some(session) = self.session() {
             let error = AuthError::Denied(session.user.clone());
             self.authorizer
-                .refuse_if_enforced(error, operation, &AccessTarget::Server, self)?;
+                .reject_if_enforced(error, operation, &AccessTarget::Server, self)?;
         }
         Ok(())
     }
 
     /// Checks an operation on `value` against the sender's current permissions, without recording a
-    /// refusal. It also fails in the mode `observe`; the caller decides whether to enforce that.
+    /// rejection. It also fails in the mode `observe`; the caller decides whether to enforce that.
     fn decide(&self, operation: OperationId, value: &impl Protected) -> Result<(), AuthError> {
         let session = match &self.identity {
             PrincipalKind::Trusted => return Ok(()),

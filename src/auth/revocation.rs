@@ -5,7 +5,7 @@
 //! permission for any of that. The client reconnects at once, and everything that it may still do
 //! comes back.
 //!
-//! The SDKs for Go and Rust never repeat some of the requests that were refused, but repeat
+//! The SDKs for Go and Rust never repeat some of the requests that were rejected, but repeat
 //! everything after a reconnect (see `docs/reference/clients.md` for the recovery times). So their
 //! connections are also closed when the user gets such a permission.
 
@@ -51,8 +51,8 @@ impl Principal {
     }
 }
 
-/// Acts on a token that the provider has signed, but that is refused.
-fn review_refused_token(connections: &Connections, connection: &Connection, why: &AuthError) {
+/// Acts on a token that the provider has signed, but that is rejected.
+fn review_rejected_token(connections: &Connections, connection: &Connection, why: &AuthError) {
     match why {
         AuthError::Oidc(OidcError::Expired) => connection.login().fetches_tokens = false,
         AuthError::Oidc(OidcError::NoRole(claim)) => {
@@ -160,7 +160,7 @@ impl Authorizer {
                 self.review_roles(connections, connection, session);
             }
             PrincipalKind::Unauthenticated(why) => {
-                review_refused_token(connections, connection, why);
+                review_rejected_token(connections, connection, why);
             }
             PrincipalKind::User(_) | PrincipalKind::Trusted => {}
         }
@@ -191,7 +191,7 @@ impl Authorizer {
         tracing::info!(
             connection = %connection.id(),
             %user,
-            "disconnected a client whose login or permissions changed"
+            "disconnected a client whose credentials or permissions changed"
         );
 
         // The reason decides whether the instances stay while the client reconnects.
@@ -240,7 +240,7 @@ impl Authorizer {
     }
 
     /// The external identity of a connection whose token has expired, unless the client is believed
-    /// to have a new one. Such a client would be refused after a reconnect.
+    /// to have a new one. Such a client would be rejected after a reconnect.
     pub fn expired_identity(&self, connection: &Connection) -> Option<Account> {
         let login = connection.login();
         if self.mode != AuthMode::On || login.fetches_tokens {
@@ -311,7 +311,7 @@ impl Authorizer {
     }
 
     /// Whether the client must reconnect for the changed permissions of a user to take effect: it
-    /// uses something that is now forbidden, or would never retry a refused request that is now
+    /// uses something that is now forbidden, or would never retry a rejected request that is now
     /// allowed. Always true for config listeners.
     fn needs_reconnect(
         &self,
@@ -331,10 +331,10 @@ impl Authorizer {
 
         // A permission was granted, but the SDK would not ask again. With an expired token, a
         // reconnect would only cost it its instances.
-        if !connection.profile().repeats_refused_requests
+        if !connection.profile().repeats_rejected_requests
             && !self.has_expired(session)
             && login
-                .refused
+                .rejected
                 .iter()
                 .any(|(operation, target)| rules.allows(user, *operation, target))
         {

@@ -129,10 +129,10 @@ fn show_cluster(settings: &ClusterMetadata) -> Value {
         HealthChecker::None => json!({"check": "none"}),
     };
     shown["port"] = json!((!settings.use_instance_port).then_some(settings.check_port));
-    shown["intervalMillis"] = json!(settings.pace.interval);
-    shown["timeoutMillis"] = json!(settings.pace.timeout);
-    shown["failureThreshold"] = json!(settings.pace.failures);
-    shown["successThreshold"] = json!(settings.pace.recoveries);
+    shown["intervalMillis"] = json!(settings.timing.interval);
+    shown["timeoutMillis"] = json!(settings.timing.timeout);
+    shown["failureThreshold"] = json!(settings.timing.failures);
+    shown["successThreshold"] = json!(settings.timing.recoveries);
     shown["metadata"] = json!(settings.metadata);
     shown
 }

@@ -29,7 +29,7 @@ const CACHE_MILLIS: Millis = 10 * 60_000;
 /// Longer tokens are not cached.
 const REMEMBERED_BYTES: usize = 4_096;
 
-/// Why a token is refused, in the words of Nacos.
+/// Why a token is rejected, in the words of Nacos.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum TokenError {
     /// It cannot be read, its signature is wrong, or it was revoked.
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn a_remembered_token_is_refused_when_it_or_its_key_ends() {
+    fn a_remembered_token_is_rejected_when_it_or_its_key_ends() {
         let (old, tokens) = (keys(&[1; 32], &[]), VerifiedTokens::default());
         let token = issue(&old, "ann", NOW).expect("issued");
         let replaced = keys(&[2; 32], &[(&[1; 32], NOW + 10)]);

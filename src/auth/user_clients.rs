@@ -139,7 +139,7 @@ impl HttpClient {
         }
     }
 
-    /// Whether the rules `after` would refuse this client something that those `before` allow.
+    /// Whether the rules `after` would reject this client something that those `before` allow.
     fn loses_access(&self, before: &AccessRules, after: &AccessRules) -> bool {
         let user = &self.session.user;
         let loses_permission = self.requests.iter().any(|(operation, target)| {
@@ -164,8 +164,8 @@ impl HttpClient {
 }
 
 impl Principal {
-    /// Notes that the sender was allowed a request over HTTP. `agent` and `app` are how it describes
-    /// itself. Does nothing unless it is logged in.
+    /// Notes that the sender was allowed a request over HTTP. `agent` and `app` are how it
+    /// describes itself. Does nothing unless it is logged in.
     pub fn note_http_request(
         &self,
         operation: OperationId,

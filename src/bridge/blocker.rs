@@ -11,7 +11,7 @@ use strum::{Display, EnumString, VariantNames};
 /// The most examples that a blocker names.
 const EXAMPLES: usize = 10;
 
-/// A command that blockers can refuse.
+/// A command that blockers can reject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Display, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 #[strum(serialize_all = "kebab-case")]
@@ -76,7 +76,7 @@ pub enum BlockerKind {
 }
 
 impl BlockerKind {
-    /// The steps of a migration that a blocker of this kind refuses. `configs_switched` is true
+    /// The steps of a migration that a blocker of this kind rejects. `configs_switched` is true
     /// after `switch-config`, when Roster owns the configs.
     pub fn migration_steps(self, configs_switched: bool) -> &'static [OriginStep] {
         use OriginStep::{Abort, Finish, SwitchConfig};
@@ -116,7 +116,7 @@ pub struct Blocker {
     pub count: usize,
     /// The first cases, as sentences.
     pub examples: Vec<String>,
-    /// The steps that it refuses. Empty in the report of a single bridge.
+    /// The steps that it rejects. Empty in the report of a single bridge.
     pub steps: Vec<OriginStep>,
 }
 
@@ -160,7 +160,7 @@ impl Blocker {
         }
     }
 
-    /// One line for operators: the name of the blocker, the steps that it refuses, and what it
+    /// One line for operators: the name of the blocker, the steps that it rejects, and what it
     /// means.
     pub fn summary(&self, language: Language) -> String {
         let kind = self.kind;

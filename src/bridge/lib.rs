@@ -11,7 +11,7 @@
 //! which `roster migrate status` shows.
 //!
 //! - `task.rs`: what all bridges share: the importer, retries, and the report for operators.
-//! - `blocker.rs`: what refuses a step that would lose data or callers.
+//! - `blocker.rs`: what rejects a step that would lose data or callers.
 //! - `remote.rs`: HTTP, gRPC, TLS, login and rate limit towards another server.
 //! - `nacos/`: a migration. `site.rs`: a linked site. `kubernetes/`: Services in both directions
 //!   (feature `kubernetes`).
@@ -130,10 +130,10 @@ impl Bridges {
         ))
     }
 
-    /// Returns a refusal if a bridge of this cluster has sent the HTTP or gRPC request, and None
+    /// Returns a rejection if a bridge of this cluster has sent the HTTP or gRPC request, and None
     /// otherwise. That happens when the DNS name or the load balancer of an origin is pointed at
     /// this cluster, which would then copy itself.
-    pub fn refuse_own_request<B: Default>(&self, headers: &HeaderMap) -> Option<Response<B>> {
+    pub fn reject_own_request<B: Default>(&self, headers: &HeaderMap) -> Option<Response<B>> {
         let after_name = headers
             .get(USER_AGENT)?
             .as_bytes()
@@ -237,7 +237,7 @@ impl Bridges {
     }
 
     /// If the settings enable Kubernetes (`is_set`), proposes it as an origin whenever it is none,
-    /// and never completes. The proposal is repeated because it is refused until the cluster
+    /// and never completes. The proposal is repeated because it is rejected until the cluster
     /// version supports origins.
     async fn announce_kubernetes(&self, is_set: bool) {
         if !is_set {
@@ -318,7 +318,7 @@ async fn run_bridge(task: &BridgeTask, kubernetes: Option<KubernetesScope>) {
 /// Ends the origin Kubernetes after [`UNSET_GRACE`], because this node is not set up to follow it.
 async fn end_kubernetes(task: &BridgeTask) {
     task.record_error(
-        &"this node lacks the setting kubernetes_namespaces, so the bridge ends in 5 minutes",
+        &"kubernetes_namespaces is not set on this node, so the bridge stops in 5 minutes",
     );
     sleep(UNSET_GRACE).await;
 

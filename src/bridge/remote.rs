@@ -25,7 +25,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// The longest response.
 pub(super) const RESPONSE_BYTES: usize = 128 << 20;
-/// A token that is refused is replaced, unless it is newer than this.
+/// A token that is rejected is replaced, unless it is newer than this.
 const MIN_TOKEN_AGE: Duration = Duration::from_secs(10);
 /// The lifetime of a token if the server names none, and the bounds for one that it names.
 const DEFAULT_TOKEN_SECONDS: u64 = 600;
@@ -36,7 +36,7 @@ const MAX_URL_BYTES: usize = 512;
 const DEFAULT_PORT: u16 = 8848;
 /// Begins the name under which bridges appear in other servers.
 pub(super) const AGENT: &str = "Roster-Bridge";
-/// Why a node refuses the requests of its own cluster.
+/// Why a node rejects the requests of its own cluster.
 pub(super) const LOOP_MESSAGE: &str = "this address leads to this cluster itself; name the \
                                        servers of the origin by their own addresses";
 
@@ -49,20 +49,20 @@ pub enum BridgeError {
     /// This URL leads to this cluster itself.
     #[error("{0}: {message}", message = LOOP_MESSAGE)]
     Loop(String),
-    /// Blockers refuse a step. The text names them.
+    /// Blockers reject a step. The text names them.
     #[error("{0}")]
     Blocked(String),
     /// The server does not answer, or the connection broke.
     #[error("{0}")]
     Unreachable(String),
-    /// The server at this URL refuses the user or the password.
-    #[error("{0} refuses the login; check the user and the password in ROSTER_SOURCE_LOGIN")]
+    /// The server at this URL rejects the user or the password.
+    #[error("{0} rejected the credentials; check the user and the password in ROSTER_SOURCE_LOGIN")]
     Login(String),
     /// The server at this URL answers the login with 500. Nacos does so just after its start, and
     /// 3.0.3 also for a wrong password.
     #[error(
-        "{0} refuses the login with 500; unless it is starting, check the user and the password \
-         in ROSTER_SOURCE_LOGIN"
+        "{0} rejected the credentials with 500; unless it is starting, check the user and the \
+         password in ROSTER_SOURCE_LOGIN"
     )]
     LoginFailure(String),
     /// The user lacks the permission for this request.
@@ -71,8 +71,8 @@ pub enum BridgeError {
     )]
     Denied(String),
     /// The server answered with an error.
-    #[error("{request} is refused with {code}: {message}")]
-    Refused {
+    #[error("{request} was rejected with {code}: {message}")]
+    Rejected {
         /// The path or the type of the request.
         request: String,
         /// The HTTP status, or the `errorCode` of gRPC.
@@ -107,14 +107,14 @@ impl RequestPacer {
     pub(super) async fn wait(&self, count: u32) {
         let now = Instant::now();
         let burst = Duration::from_millis(50);
-        let turn = {
+        let slot = {
             let mut next = self.next.lock();
-            let turn = now.max(*next);
-            *next = turn + self.interval * count;
-            turn
+            let slot = now.max(*next);
+            *next = slot + self.interval * count;
+            slot
         };
-        if turn > now + burst {
-            sleep_until(turn - burst).await;
+        if slot > now + burst {
+            sleep_until(slot - burst).await;
         }
     }
 }
@@ -137,7 +137,7 @@ impl ServerUrl {
     pub fn parse(text: &str) -> Result<Self, BridgeError> {
         Self::parse_parts(text).ok_or_else(|| {
             BridgeError::Invalid(
-                "an address must be like http://HOST:8848; a login belongs in ROSTER_SOURCE_LOGIN"
+                "an address must be like http://HOST:8848; put credentials in ROSTER_SOURCE_LOGIN"
                     .into(),
             )
         })
@@ -402,9 +402,9 @@ impl RemoteServer {
         }
     }
 
-    /// Builds the error for a refused request, with the token removed from the message. After 401
+    /// Builds the error for a rejected request, with the token removed from the message. After 401
     /// or 403 the token is renewed early, because the server may no longer accept it.
-    pub(super) fn refusal(&self, request: &str, code: i64, message: &str) -> BridgeError {
+    pub(super) fn rejection(&self, request: &str, code: i64, message: &str) -> BridgeError {
         let mut token = self.token.lock();
         if matches!(code, 401 | 403) {
             if let Some(token) = token.as_mut() {
@@ -419,7 +419,7 @@ impl RemoteServer {
             Some(token) => message.replace(&token.text, "…"),
             None => message.to_owned(),
         };
-        BridgeError::Refused {
+        BridgeError::Rejected {
             request: request.to_owned(),
             code,
             message: message.trim().chars().take(900).collect(),
@@ -440,7 +440,7 @@ impl RemoteServer {
             .exchange(method, path, params, token.as_deref())
             .await?;
         if !status.is_success() {
-            return Err(self.http_refusal(path, status, &body));
+            return Err(self.http_rejection(path, status, &body));
         }
         if body.is_empty() {
             return Ok(Value::Null);
@@ -452,12 +452,12 @@ impl RemoteServer {
         match answer["code"].as_i64() {
             None => Ok(answer),
             Some(0 | 200) => Ok(answer["data"].take()),
-            Some(_) => Err(self.http_refusal(path, status, &body)),
+            Some(_) => Err(self.http_rejection(path, status, &body)),
         }
     }
 
-    fn http_refusal(&self, path: &str, status: StatusCode, body: &[u8]) -> BridgeError {
-        self.refusal(path, status.as_u16().into(), &String::from_utf8_lossy(body))
+    fn http_rejection(&self, path: &str, status: StatusCode, body: &[u8]) -> BridgeError {
+        self.rejection(path, status.as_u16().into(), &String::from_utf8_lossy(body))
     }
 
     /// Sends an authenticated GET request, and parses the data of the response.

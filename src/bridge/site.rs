@@ -66,7 +66,7 @@ async fn open(
     url: &str,
     revision: &str,
 ) -> Result<(RemoteServer, Streaming<proto::WatchEvent>), BridgeError> {
-    // Refuse illegal patterns without asking the site.
+    // Reject illegal patterns without asking the site.
     parse_scope(link)?;
     let server = RemoteServer::new(
         mark,
@@ -94,13 +94,13 @@ async fn open(
         .max_decoding_message_size(limits::MESSAGE_BYTES);
     let response = with_timeout(url, TIMEOUT, async { Ok(client.watch(request).await) }).await?;
     let events = response
-        .map_err(|status| refusal(url, &status))?
+        .map_err(|status| rejection(url, &status))?
         .into_inner();
     Ok((server, events))
 }
 
 /// Converts the gRPC status of a failed watch into an error for the operator.
-fn refusal(url: &str, status: &Status) -> BridgeError {
+fn rejection(url: &str, status: &Status) -> BridgeError {
     match status.code() {
         Code::Unauthenticated | Code::PermissionDenied => {
             BridgeError::Denied(format!("the watch at {url}"))
@@ -214,7 +214,8 @@ async fn follow(
                 // The error ends this watch, and without a revision the next one gets everything.
                 revision.clear();
                 return Err(BridgeError::Invalid(
-                    "the link has room for instances again, so the site is copied anew".into(),
+                    "the link is below its instance limit again, so the site is resynchronized"
+                        .into(),
                 ));
             }
         }
@@ -232,7 +233,7 @@ async fn next_message(
         Ok(None) => Err(BridgeError::Unreachable(format!(
             "{url} has ended the watch"
         ))),
-        Err(status) => Err(refusal(url, &status)),
+        Err(status) => Err(rejection(url, &status)),
     }
 }
 
@@ -299,7 +300,7 @@ async fn import_part(
 fn note_if_empty(task: &BridgeTask, link: &SiteLink) {
     let counts = task.importer.lock().counts();
     let mut notes = Vec::new();
-    if counts.instances + counts.refused == 0 {
+    if counts.instances + counts.rejected == 0 {
         notes.push(format!(
             "the site shows no instance in {}; check these names, and what the user may read there",
             link.services.join(":")
@@ -308,12 +309,12 @@ fn note_if_empty(task: &BridgeTask, link: &SiteLink) {
     task.set_notes("services", notes);
 }
 
-/// Whether a new full copy is due, because instances were refused and a tenth of the budget is free
-/// again. The watch that `began` then would not repeat these instances.
+/// Whether a new full copy is due, because instances were rejected and a tenth of the budget is
+/// free again. The watch that `began` then would not repeat these instances.
 fn needs_refetch(task: &BridgeTask, link: &SiteLink, began: Tick) -> bool {
     let counts = task.importer.lock().counts();
     let has_room = counts.weight <= link.budget - link.budget.div_ceil(10);
-    counts.refused > 0 && has_room && task.now().since(began) > REFETCH_MILLIS + link.hold
+    counts.rejected > 0 && has_room && task.now().since(began) > REFETCH_MILLIS + link.hold
 }
 
 /// Converts a watch event into an update for the importer, without illegal instances. A deleted

@@ -259,7 +259,7 @@ impl BridgeTask {
     }
 
     /// Gives the origin's instances of a service (the whole list, or changes) to the importer, and
-    /// applies the resulting writes to the registry. A refused write is noted for the operator.
+    /// applies the resulting writes to the registry. A rejected write is noted for the operator.
     pub(super) async fn import(&self, service: ImportedService) {
         self.importer.lock().update(self.now(), service);
         self.write().await;
@@ -282,7 +282,7 @@ impl BridgeTask {
         self.write().await;
     }
 
-    /// Passes the importer's pending writes to the engine. A refused write is noted for the
+    /// Passes the importer's pending writes to the engine. A rejected write is noted for the
     /// operator.
     async fn write(&self) {
         loop {
@@ -438,7 +438,7 @@ impl BridgeTask {
     pub(super) fn report(&self) -> BridgeReport {
         let counts = self.importer.lock().counts();
         let mut budget_notes = Vec::new();
-        if counts.refused > 0 {
+        if counts.rejected > 0 {
             let note = "is reached, so instances are missing; select fewer services, or raise it";
             budget_notes.push(note.to_owned());
         }

@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 /// Longer than a node waits for a majority. With a shorter timeout, the outcome of most writes
 /// would be unknown.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How many characters of a refusal are quoted.
+/// How many characters of a rejection are quoted.
 const QUOTED: usize = 120;
 
 #[derive(Clone)]
@@ -32,8 +32,8 @@ pub(crate) struct HttpClient {
     /// The name of the SDK that the client imitates.
     pub agent: Option<&'static str>,
     pub token: AccessToken,
-    /// Notified when a node refuses the token.
-    pub token_refused: Arc<Notify>,
+    /// Notified when a node rejects the token.
+    pub token_rejected: Arc<Notify>,
 }
 
 impl HttpClient {
@@ -47,7 +47,7 @@ impl HttpClient {
             timeout: TIMEOUT,
             agent: None,
             token: AccessToken::default(),
-            token_refused: Arc::default(),
+            token_rejected: Arc::default(),
         })
     }
 
@@ -145,7 +145,7 @@ impl HttpClient {
         let response = request.send().await.map_err(reqwest::Error::without_url)?;
         let status = response.status().as_u16();
         if matches!(status, 401 | 403) {
-            self.token_refused.notify_one();
+            self.token_rejected.notify_one();
         }
         Ok((status, response.bytes().await?))
     }

@@ -131,7 +131,7 @@ impl Incident {
                 | Promise::Fresh
                 | Promise::NoGhosts
                 | Promise::Honest
-                | Promise::Callable
+                | Promise::Discoverable
                 | Promise::NeverBack
                 | Promise::Bounded
                 | Promise::Recovers
@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn many_violations_are_one_line_and_hide_no_later_incident() {
         let later = [
-            (Promise::Callable, 10.1),
+            (Promise::Discoverable, 10.1),
             (Promise::NeverBack, 10.2),
             (Promise::NeverBack, 13.0),
         ];

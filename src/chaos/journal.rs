@@ -91,7 +91,7 @@ pub(crate) struct RunRecords {
     pub verified: Vec<VerifiedWrite>,
     /// When a client lost its connection.
     pub moves: Vec<f64>,
-    /// When each living provider was seen missing or unhealthy, with or without an excuse.
+    /// When each living provider was seen missing or unhealthy, with or without an exemption.
     pub absences: BTreeMap<ServiceAndAddress, Vec<f64>>,
     /// What the applications of a deployed cluster have lost. `None` until a node has said so.
     pub application_losses: Option<ApplicationLosses>,
@@ -147,7 +147,7 @@ impl RunRecords {
     }
 }
 
-/// An outage that lasts until this is dropped, so that no error can leave an excuse open.
+/// An outage that lasts until this is dropped, so that no error can leave an exemption open.
 #[must_use]
 pub(crate) struct OutageGuard {
     journal: Arc<RunJournal>,

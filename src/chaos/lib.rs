@@ -14,7 +14,7 @@
 //! - `fault.rs` lists the faults. `sequence.rs` kills nodes one fault at a time. `inject/` makes
 //!   faults overlap, with signals, a proxy between the nodes, and a preloaded library (`shim/`).
 //!   None of it needs privileges. `platform.rs` tests what works on this machine.
-//! - `promise.rs` lists the promises, deadlines and excuses, and `judge/` applies them.
+//! - `promise.rs` lists the promises, deadlines and exemptions, and `judge/` applies them.
 //!   `linearizability.rs` checks the histories, and `checker.rs` the final state.
 //! - `journal.rs` records what happens. `progress.rs` and `report/` show it.
 

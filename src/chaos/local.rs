@@ -52,7 +52,7 @@ pub(crate) async fn test(args: &ChaosArgs, dir: &Path) -> Result<ChaosReport> {
     let data = dir.join("nodes");
     ensure!(
         !data.exists(),
-        "{} exists already, from another run. Remove it, or give another directory",
+        "{} already exists, from another run. Remove it, or give another directory",
         data.display()
     );
     fs::create_dir(&data)?;

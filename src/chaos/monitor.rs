@@ -1,7 +1,7 @@
 //! Asks each node how it is: whether it is ready, whether it leads, and what its verdict is.
 //!
 //! In a deployed cluster, this is also how faults of the operator are noticed. In a local cluster,
-//! only injected faults count, so that a node cannot excuse itself by not being ready.
+//! only injected faults count, so that a node cannot exempt itself by not being ready.
 
 use std::{sync::Arc, time::Duration};
 

@@ -282,12 +282,12 @@ impl ChaosNode {
 
     /// Kills the process with SIGKILL, and waits for its end. Fails if the node is not running.
     pub(crate) async fn kill(&self) -> Result<()> {
-        // Peers connect again as soon as their connections end, and must be refused by then.
-        self.links.refuse(self.number).await;
+        // Peers connect again as soon as their connections end, and must be rejected by then.
+        self.links.reject(self.number).await;
         self.kill_silently().await
     }
 
-    /// Kills the process, but its peers get no refusal, as if its machine were gone.
+    /// Kills the process, but its peers get no rejection, as if its machine were gone.
     pub(crate) async fn kill_silently(&self) -> Result<()> {
         let mut child = self
             .child
@@ -318,7 +318,7 @@ impl ChaosNode {
         let until = Instant::now() + STOPPING;
         while Instant::now() < until {
             if let Some(status) = child.0.try_wait()? {
-                self.links.refuse(self.number).await;
+                self.links.reject(self.number).await;
                 return Ok(status);
             }
             sleep(POLL_INTERVAL).await;

@@ -70,7 +70,7 @@ pub(crate) enum Promise {
     /// Dead providers stop being offered in time.
     NoGhosts,
     /// Living providers are listed and healthy.
-    Callable,
+    Discoverable,
     /// A node that reports no problem works, and none discards its data.
     Honest,
     /// No acknowledged config or persistent instance is lost.
@@ -156,7 +156,7 @@ impl Deadline {
             Self::Killed | Self::HeartbeatsStopped | Self::Frozen | Self::Suspected => {
                 Promise::NoGhosts
             }
-            Self::Resumed => Promise::Callable,
+            Self::Resumed => Promise::Discoverable,
         }
     }
 
@@ -178,7 +178,7 @@ impl Deadline {
 /// descriptions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, ValueEnum)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Excuse {
+pub(crate) enum Exemption {
     /// A write or a push waited for a node with a fault.
     FaultOnPath,
     /// A persistent change waited for a quorum.

@@ -48,7 +48,7 @@ const WITH_DEADLINES: [Promise; 5] = [
     Promise::Available,
     Promise::Fresh,
     Promise::NoGhosts,
-    Promise::Callable,
+    Promise::Discoverable,
     Promise::Honest,
 ];
 

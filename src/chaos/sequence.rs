@@ -22,7 +22,7 @@ use crate::{
 /// The shortest time for which a node stays down.
 const DOWNTIME: Duration = Duration::from_secs(2);
 /// The longest wait for clients. It exceeds the deadline of writes, so that the next step cannot
-/// excuse a missed deadline.
+/// justify a missed deadline.
 const CLIENT_WAIT: Duration = Duration::from_secs(WRITE_DEADLINE as u64 + 2);
 /// How long a node may go on answering after it was told to stop.
 const STOP_WAIT: Duration = Duration::from_secs(30);
@@ -221,7 +221,7 @@ async fn check_safe_to_stop(run: &ChaosRun) -> Result<()> {
     check_no_other_fault(run)
 }
 
-/// Fails if a deployed node had a fault that the sequence did not cause. Such a fault excuses
+/// Fails if a deployed node had a fault that the sequence did not cause. Such a fault exempts
 /// delays, but it may be the node's own failure. So the run must not pass.
 pub(crate) fn check_no_other_fault(run: &ChaosRun) -> Result<()> {
     let records = run.journal.records();

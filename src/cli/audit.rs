@@ -46,13 +46,15 @@ impl FromStr for TimeArg {
     }
 }
 
-/// Show who changed what. Asks all nodes, and says what is missing.
+/// Show who changed what.
+///
+/// Queries all nodes, and reports any gaps in their audit logs.
 #[derive(Args)]
 pub(super) struct AuditArgs {
-    /// Only changes of services with this name prefix.
+    /// Only changes to services with this name prefix.
     #[arg(long, default_value = "")]
     service: String,
-    /// Only changes of configs with this name prefix.
+    /// Only changes to configs with this name prefix.
     #[arg(long, default_value = "", conflicts_with = "service")]
     data_id: String,
     /// Only changes by this user.
@@ -61,17 +63,17 @@ pub(super) struct AuditArgs {
     /// Only this operation, such as updateInstance. docs/reference/permissions.md lists them.
     #[arg(long, default_value = "")]
     operation: String,
-    /// Only changes in this namespace, and of the permissions for it; * for all.
+    /// Only changes to this namespace and its permissions; * for all.
     #[arg(long, short, default_value = "*", value_parser = grammar::namespace_or_all)]
     namespace: String,
-    /// Only changes from this time on: a duration before now such as 2h, a date, or a time in UTC
-    /// such as 2027-01-31T09:30:00Z [default: one day before --until]
+    /// Start time: a duration before now (2h), a date, or a UTC time (2027-01-31T09:30:00Z)
+    /// [default: one day before --until]
     #[arg(long, value_name = "TIME")]
     since: Option<TimeArg>,
-    /// Only changes up to this time, in the same forms. A date means its start [default: now]
+    /// End time, in the same formats. A date means the start of that day [default: now]
     #[arg(long, value_name = "TIME")]
     until: Option<TimeArg>,
-    /// Show at most this many changes, the newest.
+    /// Maximum number of changes to show. The newest are kept.
     #[arg(long, default_value_t = 100)]
     limit: usize,
     #[command(flatten)]

@@ -1,4 +1,4 @@
-//! The commands `roster cluster backup`, `check-backup` and `restore-namespace`.
+//! The command `roster backup`.
 
 use std::{
     collections::BTreeMap,
@@ -12,11 +12,12 @@ use std::{
 
 use anyhow::{Context, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
-use clap::Args;
+use clap::{Args, Subcommand};
+use compact_str::ToCompactString;
 use roster_cluster::{
     encryption::KeyRing,
     raft::{
-        BackupContents,
+        self, BackupContents,
         store::{read_snapshot, snapshot_key},
     },
 };
@@ -35,6 +36,7 @@ use tokio::time::Instant;
 use crate::{
     ApiArgs,
     client::{DownloadedFile, download, is_tls_failure},
+    cluster::StoppedNodeArgs,
     encryption::KeyFileArgs,
     failover::RequestEffect,
     failure::CommandError,
@@ -54,19 +56,47 @@ const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// The pause doubles up to this.
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(30);
 
+#[derive(Subcommand)]
+pub(super) enum BackupCommand {
+    /// Save all persistent data of a running cluster to a file.
+    #[command(visible_alias = "save")]
+    Create(BackupArgs),
+    /// Verify a backup file and show what it contains.
+    Check {
+        /// The backup file.
+        file: PathBuf,
+        #[command(flatten)]
+        keys: KeyFileArgs,
+    },
+    /// Restore a backup into an empty data directory.
+    ///
+    /// Run this on one machine only. Then start a node with the directory, and let the other nodes
+    /// join it.
+    Restore {
+        /// The backup file.
+        file: PathBuf,
+        #[command(flatten)]
+        node: StoppedNodeArgs,
+    },
+    /// Restore one namespace into a running cluster.
+    ///
+    /// Entries that are not in the backup are kept.
+    RestoreNamespace(RestoreNamespaceArgs),
+}
+
 #[derive(Args)]
 pub(super) struct BackupArgs {
-    /// File to create. With --keep: the directory of the backups.
+    /// File to create, or the backup directory with --keep.
     file: PathBuf,
-    /// For scheduled backups: name the file by the time, check it, keep only the newest N, and
-    /// set the metric roster_backup_last_success_timestamp_seconds.
+    /// For scheduled backups: write a timestamped file, verify it, keep the newest N, and update
+    /// roster_backup_last_success_timestamp_seconds.
     #[arg(long, value_name = "N")]
     keep: Option<NonZeroUsize>,
-    /// With --keep: accept that the directory has only backups of other clusters, as it does after
-    /// a restore. Those are never deleted.
+    /// With --keep: accept a directory that only has backups of other clusters, as it does after a
+    /// restore. They are never deleted.
     #[arg(long, requires = "keep")]
     new_cluster: bool,
-    /// With --keep: try again for this long while no node answers, or the cluster has no leader.
+    /// With --keep: how long to retry while the cluster is unreachable or has no leader.
     #[arg(long, requires = "keep", default_value = "5m", value_name = "DURATION")]
     #[arg(value_parser = humantime::parse_duration)]
     timeout: Duration,
@@ -78,9 +108,9 @@ pub(super) struct BackupArgs {
 
 #[derive(Args)]
 pub(super) struct RestoreNamespaceArgs {
-    /// File written by `roster cluster backup`.
+    /// The backup file.
     file: PathBuf,
-    /// Id of the namespace.
+    /// Namespace ID.
     namespace: String,
     #[command(flatten)]
     keys: KeyFileArgs,
@@ -90,8 +120,34 @@ pub(super) struct RestoreNamespaceArgs {
     target: ApiArgs,
 }
 
-/// Runs `roster cluster backup`.
-pub(super) async fn save(args: BackupArgs) -> anyhow::Result<()> {
+/// Runs a subcommand of `roster backup`.
+pub(super) async fn run(command: BackupCommand) -> anyhow::Result<ExitCode> {
+    match command {
+        BackupCommand::Create(args) => save(args).await?,
+        BackupCommand::Check { file, keys } => check(&file, &keys.load()?)?,
+        BackupCommand::Restore { file, node } => restore(&file, &node).await?,
+        BackupCommand::RestoreNamespace(args) => return restore_namespace(args).await,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Writes a backup into the empty data directory of a stopped node.
+async fn restore(file: &Path, node: &StoppedNodeArgs) -> anyhow::Result<()> {
+    reject_zip(file)?;
+    let keys = node.keys.load()?;
+    let address = node.advertise.to_compact_string();
+    let restored = raft::restore(file, &node.data, &address, &keys).await?;
+
+    warn_if_unencrypted(file, &keys)?;
+    print(format_args!(
+        "{restored} entries restored to {}; now start a node with this data directory, and let \
+         the other nodes join it with empty ones",
+        node.data.display()
+    ))
+}
+
+/// Runs `roster backup create`.
+async fn save(args: BackupArgs) -> anyhow::Result<()> {
     let mut signals = StopSignals::listen()?;
     tokio::select! {
         result = make_backup(&args) => result,
@@ -218,7 +274,7 @@ async fn add_to_directory(
     let existing = scheduled_backups(dir, "")?;
     ensure!(
         existing.iter().all(|(name, _)| name.time != time),
-        "a backup of {time} exists already; make at most one per second"
+        "a backup of {time} already exists; make at most one per second"
     );
 
     let status = target
@@ -403,7 +459,7 @@ fn delete(files: &[PathBuf]) -> anyhow::Result<()> {
 }
 
 /// Warns somebody who has given a key file that no key vouches for this backup.
-pub(super) fn warn_if_unencrypted(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
+fn warn_if_unencrypted(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
     if keys.primary_id().is_some() && snapshot_key(file)?.is_none() {
         warn(format_args!(
             "{} is not encrypted, so anybody can read it or may have written it",
@@ -415,7 +471,7 @@ pub(super) fn warn_if_unencrypted(file: &Path, keys: &KeyRing) -> anyhow::Result
 
 /// Fails if `file` is a zip, whose first byte would pass for the format of another release. A file
 /// that cannot be read is left to the caller.
-pub(super) fn refuse_zip(file: &Path) -> anyhow::Result<()> {
+fn reject_zip(file: &Path) -> anyhow::Result<()> {
     let mut magic = [0; 2];
     let read = fs::File::open(file).and_then(|mut input| input.read_exact(&mut magic));
     ensure!(
@@ -427,8 +483,8 @@ pub(super) fn refuse_zip(file: &Path) -> anyhow::Result<()> {
 }
 
 /// Verifies a backup by decoding the whole file, as a restore would, and prints what it contains.
-pub(super) fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
-    refuse_zip(file)?;
+fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
+    reject_zip(file)?;
     let (state, meta) = read_snapshot(file, keys)?;
     warn_if_unencrypted(file, keys)?;
     let last = meta.last_log_id.map_or(0, |last| last.index);
@@ -445,7 +501,7 @@ pub(super) fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
 
 /// Sends the values of one namespace from a backup to a running cluster, in batches. The exit code
 /// is a failure if any value has failed.
-pub(super) async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
+async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
     let values = read_namespace(&args.file, &args.keys.load()?, &args.namespace)?;
     let endpoint = endpoints::RESTORE_NAMESPACE;
     let mut requests = Vec::new();
@@ -498,7 +554,7 @@ fn read_namespace(
     keys: &KeyRing,
     namespace: &str,
 ) -> anyhow::Result<Vec<CommittedValue>> {
-    refuse_zip(file)?;
+    reject_zip(file)?;
     let (state, _) = read_snapshot(file, keys)?;
     warn_if_unencrypted(file, keys)?;
 
@@ -513,7 +569,7 @@ fn read_namespace(
     }
     ensure!(
         !values.is_empty(),
-        "the backup has nothing of the namespace {namespace}; `roster cluster check-backup` lists \
+        "the backup has nothing of the namespace {namespace}; `roster backup check` lists \
          its namespaces"
     );
 

@@ -27,29 +27,30 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 /// Clocks may be wrong by this much.
 const BACKDATED: Duration = DAY;
 const CA_VALIDITY: Duration = DAY.saturating_mul(3_650);
-/// Some clients refuse certificates that are valid for more than 825 days.
+/// Some clients reject certificates that are valid for more than 825 days.
 const NODE_VALIDITY: Duration = DAY.saturating_mul(730);
 /// Each certificate has these names, so that commands on the machine of a node can use TLS.
 const LOCAL_NAMES: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 #[derive(Subcommand)]
 pub(super) enum CertCommand {
-    /// Create certificates for nodes, and first a CA if the directory has none.
+    /// Create node or client certificates, and a CA if needed.
     ///
-    /// Nodes need ca.pem and their own two files: `roster server --certificates DIR` uses them for
-    /// clients and between nodes. Clients need only ca.pem. Keep ca.key, which is needed to create
-    /// more certificates, away from the nodes. No file is ever overwritten.
+    /// Each node needs ca.pem and its own certificate and key: `roster server --certificates DIR`
+    /// uses them for clients and between nodes. Clients need only ca.pem.
+    ///
+    /// Keep ca.key away from the nodes. You need it to create more certificates. Existing files are
+    /// never overwritten.
     Create(CertArgs),
 }
 
 #[derive(Args)]
 pub(super) struct CertArgs {
-    /// The host names and IP addresses of a node, as clients use them, separated by commas. One
-    /// argument for each node.
+    /// A node's comma-separated host names and IP addresses, as clients use them. Pass one argument
+    /// per node.
     #[arg(required = true, value_name = "NAME,NAME,...")]
     nodes: Vec<NodeNames>,
-    /// Create certificates for clients instead. Nobody can join the cluster with them. One name for
-    /// each client.
+    /// Create client certificates instead, one per name. They cannot be used to join the cluster.
     #[arg(long)]
     clients: bool,
     /// Directory for the files.
@@ -57,7 +58,8 @@ pub(super) struct CertArgs {
     dir: PathBuf,
 }
 
-/// The host names and IP addresses of a node. At least one.
+/// A node's comma-separated host names and IP addresses, as clients use them. Pass one argument per
+/// node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct NodeNames(Vec<String>);
 
@@ -72,7 +74,7 @@ impl FromStr for NodeNames {
         for name in &names {
             if ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_err() {
                 return Err(format!(
-                    "`{name}` is no host name and no IP address; write it without a port"
+                    "`{name}` is not a host name or IP address; write it without a port"
                 ));
             }
         }
@@ -135,7 +137,7 @@ pub(super) async fn run(command: CertCommand) -> anyhow::Result<ExitCode> {
         let is_planned_twice = !seen.insert(path);
         if is_on_disk || is_planned_twice {
             bail!(
-                "{} exists already; remove it, or choose another directory with --dir",
+                "{} already exists; remove it, or choose another directory with --dir",
                 path.display()
             );
         }
@@ -294,7 +296,7 @@ fn issue_certificate(
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     let created = params.signed_by(key, &authority.issuer)?;
     check(&created, &authority.certificate).context(
-        "the new certificate would be refused; ca.pem must be created by this command and not \
+        "the new certificate would be rejected; ca.pem must be created by this command and not \
          expired",
     )?;
     Ok(created)

@@ -37,7 +37,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl ApiArgs {
     /// Calls an endpoint of the node. Fails with a message for the operator if the node is
-    /// unreachable, refuses the request, or does not answer in the usual time.
+    /// unreachable, rejects the request, or does not answer in the usual time.
     pub(super) fn call<I: EndpointInput, O>(
         &self,
         endpoint: Endpoint<I, O>,
@@ -130,7 +130,7 @@ impl ApiArgs {
 
             let (status, body) = exchange(effect, timeout, &self.server, request).await?;
             if !status.is_success() {
-                return Err(refusal_error(status, &body));
+                return Err(rejection_error(status, &body));
             }
             Ok(body)
         }))
@@ -143,12 +143,12 @@ fn undecodable(server: &NodeAddress, error: serde_json::Error) -> anyhow::Error 
 }
 
 /// Builds the error for a failed response.
-fn refusal_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
-    if let Ok(refusal) = serde_json::from_slice::<ErrorResponse>(body) {
+fn rejection_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
+    if let Ok(rejection) = serde_json::from_slice::<ErrorResponse>(body) {
         // In the bodies of the Nacos API and of proxies, `code` is not the status.
-        return refused(ErrorResponse {
+        return rejected(ErrorResponse {
             code: status.as_u16(),
-            ..refusal
+            ..rejection
         });
     }
 
@@ -163,14 +163,15 @@ fn refusal_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
     anyhow!(text)
 }
 
-/// Builds the error for a refusal from the node's message. If authentication is the cause, it
+/// Builds the error for a rejection from the node's message. If authentication is the cause, it
 /// advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
-pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
-    let message = &refusal.message;
+pub(super) fn rejected(rejection: ErrorResponse) -> anyhow::Error {
+    let message = &rejection.message;
     let has_login_variable = login_of_commands().is_some();
-    let text = match refusal.reason {
+    let text = match rejection.reason {
         ErrorCode::NotLoggedIn if !has_login_variable => {
-            "this node needs a login: run `roster login`, or set ROSTER_LOGIN to user:password"
+            "this node requires credentials: run `roster login`, or set ROSTER_LOGIN to \
+             user:password"
                 .to_owned()
         }
         ErrorCode::NotLoggedIn => "the user or the password in ROSTER_LOGIN is \
@@ -190,48 +191,48 @@ pub(super) fn refused(refusal: ErrorResponse) -> anyhow::Error {
             format!("{message} with --force-conflicts")
         }
         ErrorCode::NamespaceNotFound => {
-            format!("{message} (see `roster namespace list` and `roster namespace add`)")
+            format!("{message} (see `roster namespace list` and `roster namespace create`)")
         }
         ErrorCode::ServiceIsPersistent => format!("{message}; add --persistent"),
         _ => message.clone(),
     };
-    anyhow::Error::msg(RefusedRequest {
-        response: refusal,
+    anyhow::Error::msg(RejectedRequest {
+        response: rejection,
         text,
     })
 }
 
 /// An error that the node has answered with.
 #[derive(Debug)]
-pub(super) struct RefusedRequest {
+pub(super) struct RejectedRequest {
     pub(super) response: ErrorResponse,
     /// The message of the response, with advice for the command line.
     pub(super) text: String,
 }
 
-impl fmt::Display for RefusedRequest {
+impl fmt::Display for RejectedRequest {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(out, "refused: {}", self.text)
+        write!(out, "rejected: {}", self.text)
     }
 }
 
-/// The code with which the node has refused a request. `None` for other errors.
+/// The code with which the node has rejected a request. `None` for other errors.
 pub(super) fn reason_of(error: &anyhow::Error) -> Option<ErrorCode> {
     error
         .downcast_ref()
-        .map(|refused: &RefusedRequest| refused.response.reason)
+        .map(|rejected: &RejectedRequest| rejected.response.reason)
 }
 
-/// Appends a sentence to a refusal for this `reason`. Other errors stay as they are.
+/// Appends a sentence to a rejection for this `reason`. Other errors stay as they are.
 pub(super) fn with_advice(
     mut error: anyhow::Error,
     reason: ErrorCode,
     advice: &str,
 ) -> anyhow::Error {
-    if let Some(refusal) = error.downcast_mut::<RefusedRequest>()
-        && refusal.response.reason == reason
+    if let Some(rejection) = error.downcast_mut::<RejectedRequest>()
+        && rejection.response.reason == reason
     {
-        refusal.text = format!("{}. {advice}", refusal.text);
+        rejection.text = format!("{}. {advice}", rejection.text);
     }
     error
 }
@@ -293,7 +294,7 @@ pub(super) async fn download(
     let is_current = warning.is_none();
     if let Some(why) = warning {
         warn(format_args!(
-            "the backup may lack acknowledged changes: {}",
+            "the backup may be missing acknowledged changes: {}",
             String::from_utf8_lossy(why.as_bytes())
         ));
     }
@@ -326,7 +327,7 @@ pub(super) async fn open_stream(
 
         let status = response.status();
         if !status.is_success() {
-            return Err(refusal_error(status, &response.bytes().await?));
+            return Err(rejection_error(status, &response.bytes().await?));
         }
         Ok(response)
     })
@@ -359,7 +360,7 @@ pub(super) async fn probe(server: &NodeAddress, probe: &str) -> anyhow::Result<b
     let request = server.anonymous_request(Method::GET, &format!("/v2/console/health/{probe}"))?;
     let (status, body) = exchange(RequestEffect::Read, PROBE_TIMEOUT, server, request).await?;
     if status.is_client_error() {
-        Err(refusal_error(status, &body))
+        Err(rejection_error(status, &body))
     } else {
         Ok(status.is_success())
     }

@@ -1,9 +1,6 @@
 //! The command `roster cluster`.
 
-use std::{
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::{path::PathBuf, process::ExitCode};
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
@@ -16,7 +13,7 @@ use roster_schema::{
 };
 
 use crate::{
-    ApiArgs, backup,
+    ApiArgs,
     client::SLOW_CALL_TIMEOUT,
     cluster_health::{OkToStopArgs, wait_until_ok_to_stop},
     cluster_status::{self, StatusArgs},
@@ -26,26 +23,30 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
-    /// Show the health of the cluster and of all nodes, as the node at --server sees them. The exit
-    /// code is 1 if the cluster is read-only.
+    /// The same as `roster status`.
+    #[command(hide = true)]
     Status(StatusArgs),
-    /// Wait until a node can be stopped without the loss of the quorum. The exit code is 0 if it
-    /// can. The command stops nothing itself.
+    /// Wait until a node can be stopped without losing quorum.
+    ///
+    /// The exit code is 0 if it is safe. This command does not stop the node.
     OkToStop(OkToStopArgs),
-    /// Add a new node to the cluster. Start it first, with `--join` and an empty data directory.
+    /// Add a node to the cluster.
+    ///
+    /// First start the node with `--join` and an empty data directory.
     Add {
         /// Main address of the new node.
         address: HostPort,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Remove the node at --server from the cluster. If it is the Raft leader, another node takes
-    /// over. The node then stops.
+    /// Remove the node at --server from the cluster, and stop it.
+    ///
+    /// If it is the Raft leader, another node takes over first.
     Leave {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Remove a node that will not come back.
+    /// Remove a node that is permanently lost.
     #[command(visible_alias = "delete")]
     Remove {
         /// Main address of the member.
@@ -53,68 +54,56 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Make a non-voter a voter. It must run, and have all data.
+    /// Promote a non-voter to a voter.
+    ///
+    /// The node must be running and caught up.
     Promote {
         /// Main address of the member.
         address: HostPort,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Make a voter a non-voter. It keeps its data and its clients. If it is the Raft leader,
-    /// another node takes over.
+    /// Demote a voter to a non-voter.
+    ///
+    /// The node keeps its data and clients. If it is the Raft leader, another node takes over.
     Demote {
         /// Main address of the member.
         address: HostPort,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Make another node the Raft leader.
+    /// Transfer Raft leadership to another node.
     TransferLeader {
         /// Main address of the new leader [default: any other node]
         address: Option<HostPort>,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Turn on the features of the release that all nodes run now. Afterwards the upgrade cannot be
-    /// rolled back.
+    /// Enable the new release's features after an upgrade.
+    ///
+    /// All nodes must run the new release. You cannot roll back afterwards.
     FinishUpgrade {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Move clients until all nodes have about as many connections. Their instances stay in the
-    /// lists. Takes up to a minute.
+    /// Spread client connections evenly across the nodes.
+    ///
+    /// Instances stay registered while their clients move. This takes up to a minute.
     Rebalance {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Let the node at --server write a Raft snapshot, so that it can delete old log entries. This
-    /// makes no backup.
+    /// Compact the Raft log of the node at --server.
+    ///
+    /// The node writes a snapshot and deletes old log entries. This is not a backup.
     Compact {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Save all persistent data of the running cluster to a file.
-    Backup(backup::BackupArgs),
-    /// Check that a backup file is intact, and show what it contains.
-    CheckBackup {
-        /// File written by `roster cluster backup`.
-        file: PathBuf,
-        #[command(flatten)]
-        keys: KeyFileArgs,
-    },
-    /// Restore one namespace of a backup into the running cluster. Values that are not in the
-    /// backup stay.
-    RestoreNamespace(backup::RestoreNamespaceArgs),
-    /// Restore a backup into an empty data directory, on one machine only. Then start a node with
-    /// it, and let other nodes join.
-    Restore {
-        /// File written by `roster cluster backup`.
-        file: PathBuf,
-        #[command(flatten)]
-        place: StoppedNodeArgs,
-    },
-    /// Make a stopped node a new cluster of one, after most nodes were lost for good, its files
-    /// were damaged or its address changed. Changes that only those nodes had are lost.
+    /// Turn a stopped node into a new single-node cluster.
+    ///
+    /// Use this if a majority of nodes is permanently lost, the node's files are damaged, or its
+    /// address has changed. Changes that this node does not have are lost.
     Recover {
         #[command(flatten)]
         place: StoppedNodeArgs,
@@ -129,16 +118,16 @@ pub(super) enum ClusterCommand {
 pub(super) struct StoppedNodeArgs {
     /// Data directory of the node.
     #[arg(long)]
-    data: PathBuf,
+    pub(super) data: PathBuf,
     /// Main address of the node, as other nodes reach it.
     #[arg(long)]
-    advertise: HostPort,
+    pub(super) advertise: HostPort,
     #[command(flatten)]
-    keys: KeyFileArgs,
+    pub(super) keys: KeyFileArgs,
 }
 
-/// Runs a subcommand of `roster cluster`. `check-backup`, `restore` and `recover` work on local
-/// files, and the others call a node.
+/// Runs a subcommand of `roster cluster`. `recover` works on local files, and the others call a
+/// node.
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
         ClusterCommand::Status(args) => return cluster_status::run(args).await,
@@ -155,7 +144,7 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
         ClusterCommand::Leave { target } => return leave(&target).await,
         ClusterCommand::Remove { address, target } => {
             let member = remove(&target, &address.to_string()).await?;
-            target.report(&member, &format!("{address} is not a member any more"))?;
+            target.report(&member, &format!("{address} is no longer a member"))?;
         }
         ClusterCommand::Promote { address, target } => {
             let member = change_member(&target, endpoints::PROMOTE_NODE, &address).await?;
@@ -177,10 +166,6 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
                 .await?;
             target.report(&answer, "the node writes a snapshot to compact its log")?;
         }
-        ClusterCommand::Backup(args) => backup::save(args).await?,
-        ClusterCommand::CheckBackup { file, keys } => backup::check(&file, &keys.load()?)?,
-        ClusterCommand::RestoreNamespace(args) => return backup::restore_namespace(args).await,
-        ClusterCommand::Restore { file, place } => restore(&file, &place).await?,
         ClusterCommand::Recover { place, dry_run } => {
             let address = place.advertise.to_compact_string();
             let outcome =
@@ -231,21 +216,6 @@ async fn finish_upgrade(target: &ApiArgs) -> anyhow::Result<ExitCode> {
         answer.cluster_version
     );
     target.report(&answer, &done)
-}
-
-/// Writes a backup into the empty data directory of a stopped node.
-async fn restore(file: &Path, node: &StoppedNodeArgs) -> anyhow::Result<()> {
-    backup::refuse_zip(file)?;
-    let keys = node.keys.load()?;
-    let address = node.advertise.to_compact_string();
-    let restored = raft::restore(file, &node.data, &address, &keys).await?;
-
-    backup::warn_if_unencrypted(file, &keys)?;
-    print(format_args!(
-        "{restored} entries restored to {}; now start a node with this data directory, and let \
-         the other nodes join it with empty ones",
-        node.data.display()
-    ))
 }
 
 /// Asks the cluster to even out its client connections, and prints the counts before and after.

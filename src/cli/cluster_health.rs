@@ -1,4 +1,4 @@
-//! The verdict in `roster cluster status`, and the command `roster cluster ok-to-stop`.
+//! The verdict in `roster status`, and the command `roster cluster ok-to-stop`.
 
 use std::{process::ExitCode, time::Duration};
 

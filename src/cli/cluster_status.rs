@@ -1,4 +1,4 @@
-//! The command `roster cluster status`.
+//! The command `roster status`.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -15,9 +15,12 @@ use crate::{ApiArgs, cluster_health::format_health, printable, row, success_if, 
 /// Stands for a value that is not known, or does not apply.
 const NO_VALUE: &str = "-";
 
+/// Show the health of the cluster and its nodes.
+///
+/// This is the view of the node at --server. The exit code is 1 if the cluster is read-only.
 #[derive(Args)]
 pub(super) struct StatusArgs {
-    /// Also show the contact with each member, and the progress of replication.
+    /// Also show each member's last contact and replication progress.
     #[arg(long)]
     wide: bool,
     #[command(flatten)]

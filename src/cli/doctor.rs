@@ -10,8 +10,10 @@ use crate::{ApiArgs, cluster_health::format_verdict, joined, printable, success_
 /// Timeout. It is longer than nodes with different lists get to agree.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Check a running cluster and its clients, and say what is wrong and what to do. Asks all nodes.
-/// The exit code is 1 if something does not work.
+/// Find problems in the cluster and its clients.
+///
+/// Queries all nodes, and suggests a fix for each problem. The exit code is 1 if a problem is
+/// serious.
 #[derive(Args)]
 pub(super) struct DoctorArgs {
     #[command(flatten)]

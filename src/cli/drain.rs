@@ -1,4 +1,4 @@
-//! The commands `roster instance drain` and `drain-all`, and the texts of all drains.
+//! The command `roster instance drain`, and the texts of all drains.
 
 use std::{process::ExitCode, time::Duration};
 
@@ -7,15 +7,16 @@ use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, HostPort};
 use roster_process::terminal::say;
 use roster_schema::{
     DrainAllRequest, DrainProgress, DrainRequest, DrainResponse, Endpoint, EndpointInput,
-    EndpointRequest, ServiceName, endpoints,
+    EndpointRequest, ErrorCode, ServiceName, ServiceReference, endpoints,
 };
 
 use crate::{
-    ApiArgs, ServiceGroup,
+    ApiArgs,
     failover::RequestEffect,
     grammar, joined, millis,
     plan::{PlanArgs, fetch_plan},
     printable, row, success_if, table,
+    wrong_names::IgnoreNotFound,
 };
 
 /// How much longer than its timeout and a chosen grace period a drain may take. The change itself
@@ -25,11 +26,10 @@ const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 // How long a drain waits.
 #[derive(Args)]
 pub(super) struct WaitArgs {
-    /// How long to wait for the clients.
+    /// How long to wait for subscribers to receive the change.
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub(super) timeout: Duration,
-    /// How long to wait after that, for calls of clients that chose an instance just before
-    /// [default: 6s for instances of Dubbo, otherwise 200ms]
+    /// Additional wait for in-flight requests [default: 6s for Dubbo instances, otherwise 200ms]
     #[arg(long, value_parser = humantime::parse_duration)]
     pub(super) grace: Option<Duration>,
 }
@@ -43,94 +43,92 @@ impl WaitArgs {
     }
 }
 
-// What the drains of one service and of all services have in common.
 #[derive(Args)]
-struct AddressArgs {
+#[command(allow_missing_positional = true)]
+pub(super) struct DrainArgs {
+    /// Name of the service, without its group [default: all services at the address]
+    service: Option<String>,
     /// Address of the instance.
     #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
     address: HostPort,
+    /// Namespace of the services.
+    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
+    namespace: String,
+    /// Group of the service.
+    #[arg(long, short, default_value = DEFAULT_GROUP, requires = "service")]
+    group: String,
     #[command(flatten)]
     wait: WaitArgs,
-    /// Show a drained instance again.
+    /// Undo the drain.
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
     plan: PlanArgs,
     #[command(flatten)]
     target: ApiArgs,
-}
-
-#[derive(Args)]
-pub(super) struct DrainArgs {
-    /// Name of the service, without its group.
-    service: String,
     #[command(flatten)]
-    place: ServiceGroup,
-    #[command(flatten)]
-    common: AddressArgs,
-}
-
-#[derive(Args)]
-pub(super) struct DrainAllArgs {
-    /// Namespace of the services.
-    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
-    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
-    namespace: String,
-    #[command(flatten)]
-    common: AddressArgs,
+    missing: IgnoreNotFound,
 }
 
 /// Runs `roster instance drain`. The node does the waiting. The exit code is 1 if clients may still
 /// use the instance.
 pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
-    let DrainArgs {
-        service,
-        place,
-        common,
-    } = args;
-    let address = &common.address;
+    match &args.service {
+        // An instance that belongs to another service may still receive traffic, so that error is
+        // not ignored.
+        Some(service) => args.missing.apply(
+            &[ErrorCode::ServiceNotFound, ErrorCode::InstanceNotFound],
+            drain_one_service(&args, service).await,
+        ),
+        None => args.missing.apply(
+            &[ErrorCode::AddressNotFound],
+            drain_all_services(&args).await,
+        ),
+    }
+}
 
+async fn drain_one_service(args: &DrainArgs, service: &str) -> anyhow::Result<ExitCode> {
+    let address = &args.address;
     let request = DrainRequest {
-        service: place.reference(&service),
+        service: ServiceReference {
+            namespace: (&args.namespace).into(),
+            group: (&args.group).into(),
+            service: service.into(),
+        },
         ip: address.host.clone(),
         port: address.port,
-        timeout_millis: Some(millis(common.wait.timeout)),
-        grace_millis: common.wait.grace.map(millis),
-        undo: common.undo,
+        timeout_millis: Some(millis(args.wait.timeout)),
+        grace_millis: args.wait.grace.map(millis),
+        undo: args.undo,
     };
-    let Some((result, was_drained)) = common.send(endpoints::DRAIN_INSTANCE, &request).await?
-    else {
+    let Some((result, was_drained)) = args.send(endpoints::DRAIN_INSTANCE, &request).await? else {
         return Ok(ExitCode::SUCCESS);
     };
 
     let mut text = if result.instance_count == 0 {
-        format!("nothing to do: {service} has no instance {address} any more")
+        format!("nothing to do: {service} no longer has an instance {address}")
     } else {
         describe(&format!("{address} of {service}"), &result, was_drained)
     };
     if !result.other_services.is_empty() {
-        let command = format!("roster instance drain-all {address} -n {}", place.namespace);
-        text = format!("{text}\nbefore you stop the program, run: {command}");
+        let command = format!("roster instance drain {address} -n {}", args.namespace);
+        text = format!("{text}\nbefore you stop the application, run: {command}");
     }
-    common.report(&result, was_drained, &text)
+    args.report(&result, was_drained, &text)
 }
 
-/// Runs `roster instance drain-all`, with the same exit codes as [`run`].
-pub(super) async fn run_all(args: DrainAllArgs) -> anyhow::Result<ExitCode> {
-    let DrainAllArgs { namespace, common } = args;
-    let address = &common.address;
-
+async fn drain_all_services(args: &DrainArgs) -> anyhow::Result<ExitCode> {
+    let address = &args.address;
     let request = DrainAllRequest {
-        namespace: namespace.into(),
+        namespace: (&args.namespace).into(),
         ip: address.host.clone(),
         port: address.port,
-        timeout_millis: Some(millis(common.wait.timeout)),
-        grace_millis: common.wait.grace.map(millis),
-        undo: common.undo,
+        timeout_millis: Some(millis(args.wait.timeout)),
+        grace_millis: args.wait.grace.map(millis),
+        undo: args.undo,
     };
-    let Some((result, was_drained)) = common
-        .send(endpoints::DRAIN_ALL_INSTANCES, &request)
-        .await?
+    let Some((result, was_drained)) = args.send(endpoints::DRAIN_ALL_INSTANCES, &request).await?
     else {
         return Ok(ExitCode::SUCCESS);
     };
@@ -141,15 +139,15 @@ pub(super) async fn run_all(args: DrainAllArgs) -> anyhow::Result<ExitCode> {
     }
     if result.instance_count == 0 {
         lines.push(format!(
-            "nothing to do: no service has an instance {address} any more"
+            "nothing to do: no service still has an instance {address}"
         ));
     } else {
         lines.push(describe(&address.to_string(), &result, was_drained));
     }
-    common.report(&result, was_drained, &lines.join("\n"))
+    args.report(&result, was_drained, &lines.join("\n"))
 }
 
-impl AddressArgs {
+impl DrainArgs {
     /// Reviews and sends a drain or its undo. Returns the response, and for an undo whether it has
     /// ended a drain, if that is known. `None` after a dry run.
     async fn send<I: EndpointInput>(
@@ -193,7 +191,7 @@ impl AddressArgs {
 /// plan, as for a user who may not read the service.
 async fn ends_a_drain(target: &ApiArgs, undo: &EndpointRequest) -> Option<bool> {
     let plan = fetch_plan(target, std::slice::from_ref(undo)).await.ok()?;
-    if plan.has_refusals() || plan.steps.first()?.fingerprint.is_none() {
+    if plan.has_rejections() || plan.steps.first()?.fingerprint.is_none() {
         return None;
     }
 
@@ -208,7 +206,7 @@ fn describe(instance: &str, result: &DrainResponse, was_drained: Option<bool>) -
         return describe_outcome(instance, result);
     }
     match was_drained {
-        Some(true) => format!("{instance} is not drained any more"),
+        Some(true) => format!("{instance} is no longer drained"),
         Some(false) => format!("nothing to do: {instance} was not drained"),
         None => format!("{instance} is not drained now; the node does not say whether it was"),
     }
@@ -224,7 +222,7 @@ pub(super) fn describe_outcome(subject: &str, result: &DrainResponse) -> String 
     let seconds = progress.elapsed_millis as f64 / 1_000.0;
     if !result.drained {
         lines.push(format!(
-            "{subject} is in no list any more, but some clients may still use it"
+            "{subject} is no longer listed, but some clients may still use it"
         ));
         if let Some(service) = &progress.unconfirmed_service
             && result.services.len() > 1
@@ -251,7 +249,9 @@ pub(super) fn describe_outcome(subject: &str, result: &DrainResponse) -> String 
 
     if !result.other_services.is_empty() {
         let others = name_services(&result.other_services);
-        lines.push(format!("these services still get calls there: {others}"));
+        lines.push(format!(
+            "these services still receive traffic there: {others}"
+        ));
     }
     lines.join("\n")
 }
@@ -307,7 +307,7 @@ fn describe_remaining_clients(progress: &DrainProgress) -> Vec<String> {
     if progress.cache_remaining_millis > 0 {
         let seconds = progress.cache_remaining_millis.div_ceil(1_000);
         lines.push(format!(
-            "programs that read lists over HTTP or DNS may use it for {seconds} s"
+            "clients that read lists over HTTP or DNS may use it for {seconds} s"
         ));
     }
 

@@ -16,14 +16,17 @@ type ReportsByMember<'a> = BTreeMap<&'a str, Option<&'a EncryptionReport>>;
 
 #[derive(Subcommand)]
 pub(super) enum EncryptionCommand {
-    /// Create a key file, or put a new primary key first in an existing one. A node uses it from
-    /// its next start.
+    /// Create a key file, or add a new primary key to it.
+    ///
+    /// A node uses the new key after its next restart.
     AddKey {
         /// The key file.
         file: PathBuf,
     },
-    /// Show the key of each node. Succeeds only if all nodes have the same primary key, and no old
-    /// data remains.
+    /// Show each node's encryption key.
+    ///
+    /// Succeeds only if all nodes have the same primary key, and no data under an older key
+    /// remains.
     Status {
         #[command(flatten)]
         target: ApiArgs,
@@ -33,7 +36,7 @@ pub(super) enum EncryptionCommand {
 /// The keys for encrypted backups and data directories.
 #[derive(Args)]
 pub(super) struct KeyFileArgs {
-    /// The key file of the nodes, if they encrypt their data.
+    /// The nodes' key file, if encryption at rest is enabled.
     #[arg(long, env = "ROSTER_ENCRYPTION_KEY_FILE", value_name = "FILE")]
     encryption_key_file: Option<PathBuf>,
 }

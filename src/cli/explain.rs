@@ -12,8 +12,10 @@ use crate::{
     warn_of_missing_nodes,
 };
 
-/// Tell why an instance is missing or unhealthy, since when, and what happened to it before. Asks
-/// all nodes. The exit code is 4 if they know nothing of the service or the address.
+/// Explain why an instance is missing or unhealthy.
+///
+/// Queries all nodes for its state and recent events. The exit code is 4 if no node knows the
+/// service or address.
 #[derive(Args)]
 #[command(after_help = "Examples:
   roster explain orders 10.0.0.5:8080    what happened to an instance
@@ -21,10 +23,10 @@ use crate::{
   roster explain 10.0.0.5                what runs on a machine, and what ran there
   roster explain --since 5m              what happened to all instances, configs and nodes")]
 pub(super) struct ExplainArgs {
-    /// A service, an address, or a service and an address. An address is an IP or IP:PORT.
+    /// A service, an address (IP or IP:PORT), or both.
     #[arg(num_args = 0..=2, value_name = "SERVICE|ADDRESS")]
     what: Vec<String>,
-    /// Only tell what happened within this time.
+    /// Only show events from this period.
     #[arg(
         long,
         default_value = "1d",
@@ -55,7 +57,7 @@ impl<'a> ExplainSubject<'a> {
                     service: Some(service),
                     ..named
                 }),
-                None => bail!("`{address}` is no address such as 10.0.0.5 or 10.0.0.5:8080"),
+                None => bail!("`{address}` is not an address such as 10.0.0.5 or 10.0.0.5:8080"),
             },
             // A service may have any name. Nobody gives it that of an address.
             [one] => Ok(Self::address(one).unwrap_or(Self {
@@ -103,7 +105,7 @@ pub(super) async fn run(args: ExplainArgs) -> anyhow::Result<ExitCode> {
     warn_of_missing_nodes(&story.unresponsive_nodes, &story.down_nodes);
     args.target.report(&story, &describe(&story, &subject))?;
 
-    // The node refuses an unknown service. For an unknown address it says how far it looked back.
+    // The node rejects an unknown service. For an unknown address it says how far it looked back.
     let is_known = subject.host.is_empty()
         || !story.instances.is_empty()
         || story.events.iter().any(|event| event.ip.is_some());

@@ -18,13 +18,13 @@ use crate::{
 pub(super) enum RequestEffect {
     /// It changes nothing.
     Read,
-    /// A change for which a refusal means that nothing has changed. The change may have several
+    /// A change for which a rejection means that nothing has changed. The change may have several
     /// steps, like a drain: if a later step fails, the node answers `outcome-unknown` instead.
     Change,
-    /// Like `Change`, but a refused request is not sent to another node. Each node would ask the
-    /// same leader, and each refusal may take a minute.
+    /// Like `Change`, but a rejected request is not sent to another node. Each node would ask the
+    /// same leader, and each rejection may take a minute.
     MemberChange,
-    /// It has several steps, and a refusal may follow steps that were done.
+    /// It has several steps, and a rejection may follow steps that were done.
     LongChange,
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn with_failover<T>(
     attempt: impl AsyncFn() -> anyhow::Result<T>,
 ) -> anyhow::Result<T> {
     let mut untried = server.positions();
-    let mut refusal = None;
+    let mut rejection = None;
     loop {
         let position = untried.remove(find_ready(server, &untried).await);
         server.select(position);
@@ -83,11 +83,11 @@ pub(super) async fn with_failover<T>(
             Err(error) if !untried.is_empty() && effect.may_repeat_after(&error) => {
                 warn(format_args!("{error:#}; trying another node"));
                 if reason_of(&error).is_some() {
-                    refusal = Some(error);
+                    rejection = Some(error);
                 }
             }
             // The answer of a living node says more than that the last one is dead.
-            Err(error) if is_unreachable(&error) => return Err(refusal.unwrap_or(error)),
+            Err(error) if is_unreachable(&error) => return Err(rejection.unwrap_or(error)),
             result => return result,
         }
     }

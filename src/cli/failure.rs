@@ -14,7 +14,7 @@ use roster_process::terminal::{print, report_fatal};
 use roster_schema::{ErrorCode, ErrorResponse};
 use serde_json::json;
 
-use crate::client::RefusedRequest;
+use crate::client::RejectedRequest;
 
 /// The `reason` that `--json` prints for an error to which no reason of the API applies, such as a
 /// file that cannot be read.
@@ -24,8 +24,8 @@ const COMMAND_FAILED: &str = "command-failed";
 static MAY_HAVE_CHANGED: AtomicBool = AtomicBool::new(false);
 /// Whether the command has printed its result. A second document would break a parser of JSON.
 static HAS_PRINTED_RESULT: AtomicBool = AtomicBool::new(false);
-/// Whether `--ignore-not-found` has turned a refusal into a success.
-static WAS_EXCUSED: AtomicBool = AtomicBool::new(false);
+/// Whether `--ignore-not-found` has turned a rejection into a success.
+static IGNORED_NOT_FOUND: AtomicBool = AtomicBool::new(false);
 
 /// Notes that the cluster may have changed, so that no later error claims the opposite.
 pub(super) fn note_possible_change() {
@@ -38,14 +38,14 @@ pub(super) fn note_printed_result() {
 }
 
 /// Notes that the command succeeds without a response to print.
-pub(super) fn note_excused_refusal() {
-    WAS_EXCUSED.store(true, Ordering::Relaxed);
+pub(super) fn note_ignored_not_found() {
+    IGNORED_NOT_FOUND.store(true, Ordering::Relaxed);
 }
 
-/// Prints an empty object if an excused refusal has left the command without a result, because a
+/// Prints an empty object if an ignored error has left the command without a result, because a
 /// parser of JSON would fail on no output.
 pub(super) fn print_missing_json() {
-    if WAS_EXCUSED.load(Ordering::Relaxed) && !HAS_PRINTED_RESULT.load(Ordering::Relaxed) {
+    if IGNORED_NOT_FOUND.load(Ordering::Relaxed) && !HAS_PRINTED_RESULT.load(Ordering::Relaxed) {
         // There was nothing to do, whether or not this can be written.
         let _ = print(format_args!("{{}}"));
     }
@@ -131,7 +131,7 @@ pub(super) fn is_not_found(reason: ErrorCode) -> bool {
 }
 
 /// An error that the command has found by itself, with the reason that a node would give. As the
-/// context of a refusal, it overrules the reason of the node.
+/// context of a rejection, it overrules the reason of the node.
 #[derive(Debug)]
 pub(super) struct CommandError {
     reason: ErrorCode,
@@ -169,8 +169,8 @@ fn response_of(error: &anyhow::Error) -> Option<ErrorResponse> {
         });
     }
 
-    let refusal = error.downcast_ref::<RefusedRequest>()?;
-    Some(refusal.response.clone())
+    let rejection = error.downcast_ref::<RejectedRequest>()?;
+    Some(rejection.response.clone())
 }
 
 /// Prints the error that has ended a command, with `prints_json` also as an [`ErrorResponse`].
@@ -182,17 +182,17 @@ pub(super) fn report(mut error: anyhow::Error, prints_json: bool) -> Option<Fail
         .as_ref()
         .and_then(|response| FailureKind::of(response, may_have_changed));
 
-    // A node that says "nothing was changed" speaks only of the step that it has refused.
-    let is_refused_step = kind == Some(FailureKind::OutcomeUnknown)
+    // A node that says "nothing was changed" speaks only of the step that it has rejected.
+    let is_rejected_step = kind == Some(FailureKind::OutcomeUnknown)
         && error
-            .downcast_ref::<RefusedRequest>()
-            .is_some_and(|refusal| {
+            .downcast_ref::<RejectedRequest>()
+            .is_some_and(|rejection| {
                 matches!(
-                    refusal.response.reason,
+                    rejection.response.reason,
                     ErrorCode::NoQuorum | ErrorCode::Unavailable
                 )
             });
-    if is_refused_step {
+    if is_rejected_step {
         error = error.context("any earlier steps may have taken effect, but this one failed");
     }
     report_fatal(&error);

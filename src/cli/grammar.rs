@@ -40,8 +40,8 @@ pub fn parse_arguments(root: Command) -> ArgMatches {
 
 /// Turns `roster -n dev config list` into `roster config list -n dev`.
 ///
-/// Every command would accept a global option of clap, so `roster -n dev cluster backup` would
-/// seem to save one namespace. This way a command refuses an option that it does not obey.
+/// Every command would accept a global option of clap, so `roster -n dev backup create` would
+/// seem to save one namespace. This way a command rejects an option that it does not obey.
 fn move_options_behind_command(
     root: &Command,
     words: impl Iterator<Item = OsString>,

@@ -15,18 +15,19 @@ use crate::{ApiArgs, client};
 /// Pause between two requests.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Check whether a node is alive. The exit code is 0 if it is, and otherwise 1. If --server has
-/// several nodes, all of them must be. A node without a quorum is alive too: `roster cluster
-/// status` shows whether the cluster works.
+/// Check whether a node is alive or ready.
+///
+/// The exit code is 0 if every node in --server is, and 1 otherwise. A node without a quorum is
+/// still alive: use `roster status` to check the cluster.
 #[derive(Args)]
 pub(super) struct HealthArgs {
-    /// Check whether the node is ready for clients, not only whether it responds.
+    /// Check readiness instead of liveness.
     #[arg(long)]
     ready: bool,
-    /// Repeat the check until it succeeds.
+    /// Retry until the check succeeds.
     #[arg(long)]
     wait: bool,
-    /// How long --wait waits.
+    /// Timeout for --wait.
     #[arg(
         long,
         default_value = "60s",

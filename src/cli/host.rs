@@ -4,7 +4,10 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use roster_model::limits::MAINTENANCE_MILLIS;
-use roster_schema::{ErrorCode, HostDrainRequest, HostParams, endpoints};
+use roster_schema::{
+    DisabledListParams, ErrorCode, HostDrainRequest, HostMaintenance, HostParams, endpoints,
+};
+use serde_json::json;
 
 use crate::{
     ApiArgs,
@@ -13,20 +16,30 @@ use crate::{
     failover::RequestEffect,
     grammar, millis, moment,
     plan::PlanArgs,
-    printable, success_if,
+    printable, row, success_if, table,
     wrong_names::IgnoreNotFound,
 };
 
 #[derive(Subcommand)]
 pub(super) enum HostCommand {
-    /// Put a host into maintenance: take all its instances out of the lists, and wait until no
-    /// client uses them any more.
+    /// List the hosts in maintenance.
+    List {
+        /// Only this namespace [default: all namespaces]
+        #[arg(long, short, default_value = "*", hide_default_value = true)]
+        #[arg(value_parser = grammar::namespace_or_all)]
+        namespace: String,
+        #[command(flatten)]
+        target: ApiArgs,
+    },
+    /// Remove a host's instances from traffic for maintenance.
     ///
-    /// What the host registers later stays out too, also after a reboot. That ends with `roster
-    /// host enable`, or by itself after the time of --for. Run the command again to extend it. Exit
-    /// code 1 if some clients may still use an instance after the timeout.
+    /// Waits until it is safe to stop them. Instances that the host registers later are also
+    /// excluded, even after a reboot.
+    ///
+    /// Maintenance ends with `roster host enable`, or expires after --for. Run the command again to
+    /// extend it. The exit code is 1 if some subscribers may still send traffic after the timeout.
     Drain(DrainArgs),
-    /// End the maintenance of a host, so that its instances get calls again.
+    /// End a host's maintenance, so that it receives traffic again.
     Enable {
         #[command(flatten)]
         host: HostArgs,
@@ -37,10 +50,10 @@ pub(super) enum HostCommand {
 
 #[derive(Args)]
 pub(super) struct HostArgs {
-    /// IP address or name of the host, as its instances have it.
+    /// IP address or host name, exactly as the instances registered it.
     #[arg(value_parser = host_without_port)]
     ip: String,
-    /// Namespace of the instances. For several, repeat the option or separate them by commas.
+    /// Namespaces of the instances. Can be repeated or comma-separated.
     #[arg(long, short, default_value = roster_model::DEFAULT_NAMESPACE, value_delimiter = ',')]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: Vec<String>,
@@ -54,24 +67,24 @@ pub(super) struct HostArgs {
 pub(super) struct DrainArgs {
     #[command(flatten)]
     host: HostArgs,
-    /// Why the host is in maintenance. Other operators see it.
+    /// Reason for the maintenance, shown to other operators.
     #[arg(long)]
     reason: String,
-    /// When the maintenance ends by itself, 30 days at most.
+    /// Time until the maintenance expires, up to 30 days.
     #[arg(long = "for", default_value = "24h")]
     #[arg(value_parser = crate::duration_up_to::<MAINTENANCE_MILLIS>)]
     duration: Duration,
-    /// Accept a host that has no instance in a namespace, such as one that is down.
+    /// Accept a host without instances in a namespace, for example because it is down.
     #[arg(long)]
     allow_empty: bool,
     #[command(flatten)]
     wait: WaitArgs,
 }
 
-/// Refuses `IP:PORT`. With `--allow-empty`, its maintenance would succeed and hide nothing.
+/// Rejects `IP:PORT`. With `--allow-empty`, its maintenance would succeed and hide nothing.
 fn host_without_port(text: &str) -> Result<String, &'static str> {
     if text.matches(':').count() == 1 || text.contains("]:") {
-        return Err("leave out the port, or drain one program with `roster instance drain-all`");
+        return Err("omit the port, or drain one application with `roster instance drain`");
     }
     Ok(text.to_owned())
 }
@@ -79,12 +92,41 @@ fn host_without_port(text: &str) -> Result<String, &'static str> {
 /// Runs a subcommand of `roster host`.
 pub(super) async fn run(command: HostCommand) -> anyhow::Result<ExitCode> {
     match command {
+        HostCommand::List { namespace, target } => list(&namespace, &target).await,
         HostCommand::Drain(args) => drain(args).await.map_err(|error| {
             let advice = "If the host is down, add --allow-empty";
             with_advice(error, ErrorCode::AddressNotFound, advice)
         }),
         HostCommand::Enable { host, missing } => enable(host, missing).await,
     }
+}
+
+/// Runs `roster host list`.
+async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+    let params = DisabledListParams {
+        namespace: namespace.into(),
+        ..Default::default()
+    };
+    let list = target
+        .call(endpoints::LIST_DISABLED_INSTANCES, &params)
+        .await?;
+    target.report(&json!({"hosts": list.hosts}), &format_hosts(&list.hosts))
+}
+
+/// A table of hosts in maintenance.
+pub(super) fn format_hosts(in_maintenance: &[HostMaintenance]) -> String {
+    let mut hosts = table(&["NAMESPACE", "HOST", "IN MAINTENANCE UNTIL", "BY", "REASON"]);
+    for host in in_maintenance {
+        let end = moment(host.ends_at);
+        hosts.add_row(row(&[
+            &host.namespace,
+            &host.ip,
+            &end,
+            &host.requested_by,
+            &host.reason,
+        ]));
+    }
+    hosts.to_string()
 }
 
 impl HostArgs {
@@ -161,7 +203,7 @@ async fn enable(args: HostArgs, missing: IgnoreNotFound) -> anyhow::Result<ExitC
     let args = args.with_distinct_namespaces();
     for namespace in &args.namespace {
         let result = end_maintenance(&args, namespace).await;
-        missing.excuse(&[ErrorCode::MaintenanceNotFound], result)?;
+        missing.apply(&[ErrorCode::MaintenanceNotFound], result)?;
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -1,4 +1,4 @@
-//! The command `roster identity`.
+//! The subcommands of `roster user` for the external identities of single sign-on.
 
 use std::process::ExitCode;
 
@@ -9,17 +9,14 @@ use crate::{ApiArgs, moment, plan::PlanArgs, printable, row, table, warn_of_miss
 
 #[derive(Subcommand)]
 pub(super) enum IdentityCommand {
-    /// List the identities that a node has seen since its start, and those that were revoked.
-    List {
-        #[command(flatten)]
-        target: ApiArgs,
-    },
-    /// Refuse all tokens of an identity, also new ones. Its clients are disconnected, and lose
-    /// their ephemeral instances.
+    /// Block a single sign-on identity.
+    ///
+    /// All its tokens are rejected, including new ones. Its clients are disconnected and lose their
+    /// ephemeral instances.
     Revoke {
         /// ISSUER#SUBJECT, or the subject alone.
         identity: String,
-        /// Revoke it even if no node has seen it. This needs ISSUER#SUBJECT.
+        /// Revoke the identity even if no node has seen it. Requires ISSUER#SUBJECT.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
@@ -27,7 +24,9 @@ pub(super) enum IdentityCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Let a revoked identity in again. It needs a new token.
+    /// Unblock a revoked single sign-on identity.
+    ///
+    /// The identity needs a new token afterwards.
     Restore {
         /// ISSUER#SUBJECT, or the subject alone.
         identity: String,
@@ -36,10 +35,9 @@ pub(super) enum IdentityCommand {
     },
 }
 
-/// Runs a subcommand of `roster identity`.
+/// Runs `roster user revoke` or `restore`.
 pub(super) async fn run(command: IdentityCommand) -> anyhow::Result<ExitCode> {
     match command {
-        IdentityCommand::List { target } => list(&target).await,
         IdentityCommand::Revoke {
             identity,
             force,
@@ -68,7 +66,8 @@ pub(super) async fn run(command: IdentityCommand) -> anyhow::Result<ExitCode> {
     }
 }
 
-async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+/// Runs `roster user list --external`.
+pub(super) async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let list = target.call(endpoints::LIST_IDENTITIES, &NoInput).await?;
 
     let mut table = table(&[

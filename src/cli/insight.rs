@@ -106,7 +106,7 @@ fn describe_loss(affected: &AffectedService) -> String {
         affected.lost_count, affected.remaining_count
     );
     if affected.outage && affected.remaining_count > 0 {
-        line += " but not callable";
+        line += " but unavailable";
     }
     if !affected.callers.is_empty() {
         let callers: Vec<String> = affected.callers.iter().map(dependency_name).collect();

@@ -18,7 +18,7 @@ use crate::{
     client::with_advice,
     drain,
     failure::CommandError,
-    grammar, moment,
+    grammar, host, moment,
     plan::PlanArgs,
     row, service, table, watch,
     wrong_names::{AllowSimilar, IgnoreNotFound},
@@ -26,12 +26,13 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum InstanceCommand {
-    /// List the instances of a service. If clients do not get some of them, a column says why.
+    /// List a service's instances.
+    ///
+    /// If clients do not receive an instance, the STATE column shows why.
     List(ListArgs),
-    /// List the hosts in maintenance, and the instances of all services that are disabled, drained
-    /// or in maintenance.
+    /// List disabled and drained instances, and hosts in maintenance.
     Disabled {
-        /// Namespace of the services [default: all of them]
+        /// Namespace of the services [default: all namespaces]
         #[arg(long, short, default_value = "*", hide_default_value = true)]
         #[arg(value_parser = grammar::namespace_or_all)]
         namespace: String,
@@ -40,59 +41,52 @@ pub(super) enum InstanceCommand {
     },
     /// List the unhealthy instances of all services.
     Unhealthy {
-        /// Namespace of the services [default: all of them]
+        /// Namespace of the services [default: all namespaces]
         #[arg(long, short, default_value = "*", hide_default_value = true)]
         #[arg(value_parser = grammar::namespace_or_all)]
         namespace: String,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Set the weight of an instance. It replaces the weight that its client publishes. Dubbo and
-    /// the default load balancer of Spring Cloud ignore weights.
+    /// Override an instance's weight.
+    ///
+    /// Dubbo and Spring Cloud's default load balancer ignore weights.
     SetWeight {
         #[command(flatten)]
         instance: OverrideArgs,
-        /// Its share of the traffic, relative to the other instances. 0 to 10000.
+        /// Relative share of traffic, from 0 to 10000.
         weight: f64,
     },
-    /// Put a disabled or drained instance back into the lists.
+    /// Return a disabled or drained instance to service discovery.
     Enable(OverrideArgs),
-    /// Take an instance out of all lists, until it is enabled or its client deregisters it. So it
-    /// is back after an orderly restart, unless a client over HTTP needs less than 5 s for that.
-    /// Only `roster host drain` outlasts all restarts.
+    /// Remove an instance from service discovery.
+    ///
+    /// This lasts until you enable the instance or its client deregisters it, so it ends with a
+    /// graceful restart (unless an HTTP client restarts within 5 s). To keep instances out across
+    /// restarts, use `roster host drain`.
     Disable(OverrideArgs),
-    /// Take back `set-weight`, `enable` and `disable`. What the client publishes counts again.
+    /// Remove the overrides of `set-weight`, `enable` and `disable`.
     Reset(OverrideArgs),
-    /// Register an instance that needs no heartbeats. It stays until it is deregistered.
+    /// Register an instance manually.
+    ///
+    /// It needs no heartbeats, and stays until you deregister it.
     Register {
         #[command(flatten)]
         args: Box<RegisterArgs>,
         #[command(flatten)]
         similar: AllowSimilar,
     },
-    /// Take an instance out of all lists, and wait until no client uses it any more. Then it can be
-    /// stopped.
+    /// Remove an instance from traffic, and wait until it is safe to stop.
     ///
-    /// The instance is shown again when it is registered again, so it can start again at once. Exit
-    /// code 1 if some clients may still use it after the timeout. An instance that has left in the
-    /// last ten minutes counts as drained.
-    Drain {
-        #[command(flatten)]
-        args: drain::DrainArgs,
-        #[command(flatten)]
-        missing: IgnoreNotFound,
-    },
-    /// Drain the instances of all services at an address. Use it before you stop a program.
+    /// Without SERVICE, this drains every service at the address. Use that form before you stop an
+    /// application: a Dubbo provider, for example, has one service per interface. It requires write
+    /// permission for each service.
     ///
-    /// A provider of Dubbo, for example, has one service for its application, and one for each
-    /// interface. You need the permission to write each of them. Otherwise it is like `drain`.
-    DrainAll {
-        #[command(flatten)]
-        args: drain::DrainAllArgs,
-        #[command(flatten)]
-        missing: IgnoreNotFound,
-    },
-    /// Deregister an instance that was registered with `roster instance register`.
+    /// The drain ends when the instance registers again. The exit code is 1 if some subscribers may
+    /// still send traffic after the timeout. An instance that left in the last ten minutes counts
+    /// as drained.
+    Drain(drain::DrainArgs),
+    /// Deregister a manually registered instance.
     Deregister {
         #[command(flatten)]
         args: DeregisterArgs,
@@ -129,15 +123,13 @@ pub(super) struct RegisterArgs {
     /// Cluster of the instance.
     #[arg(long, default_value = roster_model::DEFAULT_CLUSTER)]
     cluster: String,
-    /// Weight of the instance: its share of the traffic, relative to the other instances. Dubbo
-    /// and the default load balancer of Spring Cloud ignore it.
+    /// Relative share of traffic. Dubbo and Spring Cloud's default load balancer ignore it.
     #[arg(long, default_value_t = 1.0)]
     weight: f64,
-    /// A metadata entry. Repeat the option for more entries.
+    /// Metadata entry. Can be repeated.
     #[arg(long, value_name = "KEY=VALUE", value_parser = label)]
     metadata: Vec<(String, String)>,
-    /// Register a persistent instance: a majority of the voters must store it, and it is probed by
-    /// TCP.
+    /// Register a persistent instance, which is stored through Raft and health-checked over TCP.
     #[arg(long)]
     persistent: bool,
     #[command(flatten)]
@@ -155,10 +147,11 @@ pub(super) struct ListArgs {
     /// Show only these clusters, separated by commas.
     #[arg(long, default_value = "")]
     clusters: String,
-    /// Show only healthy instances that clients get.
+    /// Show only healthy, enabled instances.
     #[arg(long)]
     healthy: bool,
-    /// Keep running, and print each change. With --json: the whole list in a line for each change.
+    /// Keep running and print each change. With --json, print the whole list on one line per
+    /// change.
     #[arg(long, short)]
     watch: bool,
     #[command(flatten)]
@@ -232,17 +225,8 @@ pub(super) async fn run(command: InstanceCommand) -> anyhow::Result<ExitCode> {
             override_instance(instance, OverrideChange::Reset).await
         }
         InstanceCommand::Register { args, similar } => similar.around(register(*args)).await,
-        InstanceCommand::Drain { args, missing } => {
-            // An instance that another service has may still get calls, so it is not excused.
-            missing.excuse(
-                &[ErrorCode::ServiceNotFound, ErrorCode::InstanceNotFound],
-                drain::run(args).await,
-            )
-        }
-        InstanceCommand::DrainAll { args, missing } => {
-            missing.excuse(&[ErrorCode::AddressNotFound], drain::run_all(args).await)
-        }
-        InstanceCommand::Deregister { args, missing } => missing.excuse(
+        InstanceCommand::Drain(args) => drain::run(args).await,
+        InstanceCommand::Deregister { args, missing } => missing.apply(
             &[
                 ErrorCode::ServiceNotFound,
                 ErrorCode::InstanceNotFound,
@@ -356,18 +340,6 @@ async fn list_disabled(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exit
         .call(endpoints::LIST_DISABLED_INSTANCES, &params)
         .await?;
 
-    let mut hosts = table(&["NAMESPACE", "HOST", "IN MAINTENANCE UNTIL", "BY", "REASON"]);
-    for host in &list.hosts {
-        let end = moment(host.ends_at);
-        hosts.add_row(row(&[
-            &host.namespace,
-            &host.ip,
-            &end,
-            &host.requested_by,
-            &host.reason,
-        ]));
-    }
-
     let mut instances = table(&[
         "NAMESPACE",
         "GROUP",
@@ -395,6 +367,7 @@ async fn list_disabled(namespace: &str, target: &ApiArgs) -> anyhow::Result<Exit
     if list.hosts.is_empty() {
         return target.report(&list, &instances.to_string());
     }
+    let hosts = host::format_hosts(&list.hosts);
     target.report(&list, &format!("{hosts}\n\n{instances}"))
 }
 
@@ -569,7 +542,7 @@ async fn register(args: RegisterArgs) -> anyhow::Result<ExitCode> {
     let call = args
         .plan
         .call(&args.target, endpoints::REGISTER_INSTANCE, &request);
-    // A deregistration gets the same refusal, but has no such flag.
+    // A deregistration gets the same rejection, but has no such flag.
     let result = call.await.map_err(|error| {
         let advice = "To register it a second time, add --allow-similar";
         with_advice(error, ErrorCode::InstanceHasOwner, advice)

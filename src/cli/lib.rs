@@ -4,8 +4,8 @@
 //! Take `roster instance list orders`. clap parses it into an [`OperatorCommand`], and [`run`]
 //! hands that to `instance.rs`, which builds the query. `node_address.rs` adds the address from
 //! `--server`, TLS, and the credentials from `ROSTER_LOGIN` or `roster login`. `client.rs` sends
-//! `GET /roster/v1/instances`, and turns a refusal or a timeout into an error for the operator. The
-//! command prints the response as a table with control characters escaped, or as JSON with
+//! `GET /roster/v1/instances`, and turns a rejection or a timeout into an error for the operator.
+//! The command prints the response as a table with control characters escaped, or as JSON with
 //! `--json`, and returns the exit code.
 //!
 //! - `grammar.rs` has what the arguments of all commands share, and `failover.rs` chooses among the
@@ -16,8 +16,8 @@
 //!   JSON.
 //! - `plan.rs` has `--dry-run`, and the warnings before a change that would hurt clients.
 //! - `cert.rs` and `xds.rs` need no node.
-//! - `manual.rs` generates man pages and shell completions. `bench_stub.rs` replaces `roster bench`
-//!   in builds without the load generator.
+//! - `manual.rs` generates the grouped help, man pages and shell completions. `bench_stub.rs`
+//!   replaces `roster bench` in builds without the load generator.
 //!
 //! Start at [`OperatorCommand`]. Its doc comments, and those of the arguments, are the help texts.
 
@@ -80,56 +80,60 @@ use serde::Serialize;
 )]
 #[derive(Subcommand)]
 pub enum OperatorCommand {
-    /// Run a test cluster on this machine.
+    /// Run a local development cluster.
     Dev(dev::DevArgs),
+    Status(cluster_status::StatusArgs),
     Health(health::HealthArgs),
     Doctor(doctor::DoctorArgs),
-    /// Show and change the nodes of the cluster.
+    /// Add, remove and maintain nodes.
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// List and configure services.
+    /// Create, verify and restore backups.
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// List, search and configure services.
     #[command(subcommand)]
     Service(service::ServiceCommand),
-    /// List, register, change and deregister instances.
+    /// List, register, drain and override instances.
     #[command(subcommand)]
     Instance(instance::InstanceCommand),
-    /// Take all instances of a host out of traffic for maintenance, and put them back.
+    /// Drain hosts for maintenance.
     #[command(subcommand)]
     Host(host::HostCommand),
-    /// List, create and remove namespaces.
+    /// List, create and delete namespaces.
     #[command(subcommand)]
     Namespace(namespace::NamespaceCommand),
     Explain(explain::ExplainArgs),
-    /// Read, change, list and restore configs, such as the configuration of applications.
+    /// Read, publish and roll back configs.
     #[command(subcommand)]
     Config(config::ConfigCommand),
-    /// Move from a running Nacos. Set ROSTER_SOURCE_LOGIN to `user:password` of one of its admins.
+    /// Migrate from a running Nacos cluster.
+    ///
+    /// Set ROSTER_SOURCE_LOGIN to the `user:password` of a Nacos admin.
     #[command(subcommand)]
     Migrate(migrate::MigrateCommand),
-    /// Use other Roster clusters as standby sites. Set ROSTER_SOURCE_LOGIN to `user:password` of a
-    /// reader there.
+    /// Use other Roster clusters as standby sites.
+    ///
+    /// Set ROSTER_SOURCE_LOGIN to the `user:password` of a user with read permission at the other
+    /// site.
     #[command(subcommand)]
     Site(site::SiteCommand),
-    /// Help gRPC clients without a Nacos client to find services.
+    /// Set up gRPC clients for service discovery over xDS.
     #[command(subcommand)]
     Xds(xds::XdsCommand),
     Login(login::LoginArgs),
     Logout(login::LogoutArgs),
-    /// Manage users. For this and all other commands, run `roster login`, or set ROSTER_LOGIN to
-    /// `user:password`.
+    /// Manage users, passwords and single sign-on identities.
     #[command(subcommand)]
     User(users::UserCommand),
     /// Manage roles and their permissions.
     #[command(subcommand)]
     Role(users::RoleCommand),
-    /// List, revoke and restore the external identities of single sign-on.
-    #[command(subcommand)]
-    Identity(identities::IdentityCommand),
     Audit(audit::AuditArgs),
-    /// Create certificates for TLS.
+    /// Create TLS certificates.
     #[command(subcommand)]
     Cert(cert::CertCommand),
-    /// Create and rotate the keys that encrypt stored data and backups.
+    /// Manage the keys for encryption at rest.
     #[command(subcommand)]
     Encryption(encryption::EncryptionCommand),
 }
@@ -170,7 +174,7 @@ struct ServiceGroup {
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
     /// Group of the service.
-    #[arg(long, default_value = roster_model::DEFAULT_GROUP)]
+    #[arg(long, short, default_value = roster_model::DEFAULT_GROUP)]
     group: String,
 }
 
@@ -212,9 +216,11 @@ pub fn run(command: OperatorCommand, matches: &ArgMatches) -> LocalBoxFuture<'st
 async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
     match command {
         OperatorCommand::Dev(args) => dev::run(args).await,
+        OperatorCommand::Status(args) => cluster_status::run(args).await,
         OperatorCommand::Health(args) => health::run(args).await,
         OperatorCommand::Doctor(args) => doctor::run(args).await,
         OperatorCommand::Cluster(command) => cluster::run(command).await,
+        OperatorCommand::Backup(command) => backup::run(command).await,
         OperatorCommand::Service(command) => service::run(command).await,
         OperatorCommand::Instance(command) => instance::run(command).await,
         OperatorCommand::Host(command) => host::run(command).await,
@@ -228,7 +234,6 @@ async fn execute(command: OperatorCommand) -> anyhow::Result<ExitCode> {
         OperatorCommand::Logout(args) => login::log_out(args).await,
         OperatorCommand::User(command) => users::run_user(command).await,
         OperatorCommand::Role(command) => users::run_role(command).await,
-        OperatorCommand::Identity(command) => identities::run(command).await,
         OperatorCommand::Audit(args) => audit::run(args).await,
         OperatorCommand::Cert(command) => cert::run(command).await,
         OperatorCommand::Encryption(command) => encryption::run(command).await,
@@ -308,7 +313,7 @@ fn warn_of_missing_nodes(silent: &[CompactString], down: &[CompactString]) {
 /// takes "hidden" for "none".
 fn warn_if_filtered(filtered_by_permissions: bool) {
     if filtered_by_permissions {
-        say(format_args!("What you may not read is left out."));
+        say(format_args!("Only items that you can read are shown."));
     }
 }
 

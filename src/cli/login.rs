@@ -28,18 +28,19 @@ use crate::{ApiArgs, client::reason_of, node_address::NodeAddress, printable, us
 
 const FILE_NAME: &str = "tokens.json";
 
-/// Log in, and keep the token for later commands to the same --server. Uses single sign-on unless
-/// --user is given.
+/// Log in and store a token for later commands.
+///
+/// Uses single sign-on unless --user is given. The token applies to the nodes in --server.
 #[derive(Args)]
 pub(super) struct LoginArgs {
-    /// Log in as this local user. The password is asked for, or read from standard input.
+    /// Log in as this local user. Prompts for the password, or reads it from standard input.
     #[arg(long)]
     user: Option<String>,
     #[command(flatten)]
     server: NodeAddress,
 }
 
-/// End the token of `roster login` on all nodes, and delete it here.
+/// Revoke and delete the stored token.
 #[derive(Args)]
 pub(super) struct LogoutArgs {
     #[command(flatten)]
@@ -213,7 +214,7 @@ async fn end_token(server: NodeAddress) -> anyhow::Result<()> {
         match reason_of(&error) {
             // The token has ended already.
             Some(
-                ErrorCode::TokenExpired | ErrorCode::TokenInvalid | ErrorCode::SingleSignOnRefused,
+                ErrorCode::TokenExpired | ErrorCode::TokenInvalid | ErrorCode::SingleSignOnRejected,
             ) => {}
             _ => return Err(error),
         }

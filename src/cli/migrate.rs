@@ -28,31 +28,35 @@ const MAX_ERROR_DURATION: Duration = Duration::from_secs(15);
 
 #[derive(Subcommand)]
 pub(super) enum MigrateCommand {
-    /// Show what a Nacos has, and what cannot move. Changes nothing.
+    /// Show what would be migrated, without changing anything.
     Check(MigrationArgs),
-    /// Copy everything, and then keep both sides equal. Run it again to continue, or to replace all
-    /// settings: options that are left out get their defaults.
+    /// Copy all data, and keep both sides in sync.
+    ///
+    /// Run it again to resume or to change settings. Omitted options are reset to their defaults.
     Start {
         #[command(flatten)]
         args: MigrationArgs,
         #[command(flatten)]
         waiver: WaiverArgs,
     },
-    /// Show the delay, the differences, the clients that are still on Nacos, and what blocks the
-    /// next steps.
+    /// Show the lag, differences, remaining clients and blockers.
     Status(ApiArgs),
-    /// From now on configs are changed in Roster, and copied to Nacos.
+    /// Make Roster the source of configs, and copy changes to Nacos.
     SwitchConfig {
-        /// Configs are changed in Nacos again.
+        /// Make Nacos the source of configs again.
         #[arg(long)]
         back: bool,
         #[command(flatten)]
         step: MigrationStepArgs,
     },
-    /// End the migration. Refuses while clients remain on Nacos, or Roster lacks some of its data.
+    /// Finish the migration.
+    ///
+    /// Fails while clients are still connected to Nacos, or Roster is missing data.
     Finish(MigrationStepArgs),
-    /// Go back to Nacos. Refuses while callers would lose instances, or Nacos lacks changes of
-    /// configs. What was copied stays in Roster.
+    /// Abort the migration and return to Nacos.
+    ///
+    /// Fails while subscribers would lose instances, or Nacos is missing config changes. Copied
+    /// data stays in Roster.
     Abort(MigrationStepArgs),
 }
 
@@ -60,23 +64,23 @@ pub(super) enum MigrateCommand {
 pub(super) struct MigrationArgs {
     #[command(flatten)]
     remote: RemoteArgs,
-    /// Never write to Nacos. Its clients then do not see those of Roster.
+    /// Never write to Nacos. Its clients then do not see instances registered in Roster.
     #[arg(long)]
     read_only: bool,
-    /// Replace values that are different in Roster, except admins.
+    /// Overwrite entries that differ in Roster, except admins.
     #[arg(long)]
     overwrite: bool,
-    /// Leave out users, roles and permissions.
+    /// Skip users, roles and permissions.
     #[arg(long)]
     skip_users: bool,
-    /// The most requests per second to Nacos [default: 5000]
+    /// Rate limit for requests to Nacos [default: 5000]
     #[arg(long, value_name = "N")]
     max_requests_per_second: Option<u32>,
-    /// Nacos lists no instances after a restart. Keep the missing ones for this long after each
-    /// reconnect [default: 45s]
+    /// How long to keep missing instances after a reconnect, because a restarted Nacos lists none
+    /// at first [default: 45s]
     #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
     retain_missing: Option<Duration>,
-    /// Whether the gRPC ports of Nacos use TLS [default: if the URL begins with https]
+    /// Whether Nacos uses TLS on its gRPC ports [default: true for https URLs]
     #[arg(long)]
     grpc_tls: Option<bool>,
     #[command(flatten)]
@@ -87,7 +91,7 @@ pub(super) struct MigrationArgs {
 pub(super) struct MigrationStepArgs {
     #[command(flatten)]
     waiver: WaiverArgs,
-    /// Go on despite all blockers, without reading Nacos.
+    /// Ignore all blockers, and do not contact Nacos.
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -129,7 +133,7 @@ pub(super) async fn run(command: MigrateCommand) -> anyhow::Result<ExitCode> {
         }
         MigrateCommand::Finish(step) => {
             let waiver = step.waiver.with_force(step.force);
-            let done = "finished: Roster does not use Nacos any more";
+            let done = "finished: Roster no longer uses Nacos";
             step.target
                 .change_origin(endpoints::FINISH_MIGRATION, &waiver, done)
                 .await

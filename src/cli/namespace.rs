@@ -16,20 +16,22 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum NamespaceCommand {
-    /// List the namespaces in which you may read something, also those that nobody created.
+    /// List the namespaces that you can read.
+    ///
+    /// This includes namespaces that clients use but nobody created.
     List {
         #[command(flatten)]
         target: ApiArgs,
     },
     /// Create a namespace.
-    #[command(visible_alias = "create")]
-    Add {
-        /// The id that clients use.
+    #[command(visible_alias = "add")]
+    Create {
+        /// Namespace ID, as configured in clients.
         id: String,
-        /// The name for people [default: the id]
+        /// Display name [default: the ID]
         #[arg(long)]
         name: Option<String>,
-        /// What it is for.
+        /// Description of the namespace.
         #[arg(long, default_value = "")]
         description: String,
         #[command(flatten)]
@@ -39,10 +41,10 @@ pub(super) enum NamespaceCommand {
         #[command(flatten)]
         similar: AllowSimilar,
     },
-    /// Remove a namespace. It must be empty, and no client may use it.
-    #[command(visible_alias = "delete")]
-    Remove {
-        /// The id that clients use.
+    /// Delete an empty, unused namespace.
+    #[command(visible_alias = "remove")]
+    Delete {
+        /// Namespace ID, as configured in clients.
         id: String,
         #[command(flatten)]
         plan: PlanArgs,
@@ -57,7 +59,7 @@ pub(super) enum NamespaceCommand {
 pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
     match command {
         NamespaceCommand::List { target } => list(&target).await,
-        NamespaceCommand::Add {
+        NamespaceCommand::Create {
             id,
             name,
             description,
@@ -77,12 +79,12 @@ pub(super) async fn run(command: NamespaceCommand) -> anyhow::Result<ExitCode> {
             };
             target.report(&answer, &format!("created the namespace {id}"))
         }
-        NamespaceCommand::Remove {
+        NamespaceCommand::Delete {
             id,
             plan,
             target,
             missing,
-        } => missing.excuse(
+        } => missing.apply(
             &[ErrorCode::NamespaceNotFound],
             remove(&id, &plan, &target).await,
         ),

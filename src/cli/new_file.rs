@@ -34,7 +34,7 @@ impl NewFile {
     /// overwrites one that a killed process left. Fails if `path` exists, or if another process is
     /// writing the temporary file.
     pub(super) fn create(path: &Path, readers: FileAccess) -> anyhow::Result<Self> {
-        refuse_existing(path)?;
+        reject_existing(path)?;
         let temporary_path = durable::beside(path);
         let failed = || format!("cannot write {}", temporary_path.display());
 
@@ -86,10 +86,10 @@ impl NewFile {
         // A hard link never replaces an existing file. A rename would.
         match fs::hard_link(&self.temporary_path, &self.path) {
             Ok(()) => {}
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => refuse_existing(&self.path)?,
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => reject_existing(&self.path)?,
             // Some file systems do not support hard links.
             Err(_) => {
-                refuse_existing(&self.path)?;
+                reject_existing(&self.path)?;
                 fs::rename(&self.temporary_path, &self.path).with_context(failed)?;
             }
         }
@@ -105,10 +105,10 @@ impl Drop for NewFile {
 }
 
 /// Fails if anything is at `path`, so that no file of the user is overwritten.
-fn refuse_existing(path: &Path) -> anyhow::Result<()> {
+fn reject_existing(path: &Path) -> anyhow::Result<()> {
     // `exists` would miss a dangling symbolic link.
     if path.symlink_metadata().is_ok() {
-        bail!("{} exists already; choose another name", path.display());
+        bail!("{} already exists; choose another name", path.display());
     }
     Ok(())
 }

@@ -25,9 +25,8 @@ const TOKEN_HEADER: &str = "accesstoken";
 /// The nodes that a command may talk to. Requests and messages refer to the current one.
 #[derive(Args, Debug)]
 pub(super) struct NodeAddress {
-    /// Main addresses of nodes of one cluster, separated by commas. The first that is ready is
-    /// used. The default port is 8848; https://HOST:PORT uses TLS. Without this, commands follow
-    /// ROSTER_HOST and ROSTER_PORT, as a node does.
+    /// Comma-separated addresses of nodes in one cluster. The first ready node is used. The default
+    /// port is 8848, and https://HOST:PORT uses TLS. Falls back to ROSTER_HOST and ROSTER_PORT.
     #[arg(
         long,
         env = "ROSTER_SERVER",
@@ -167,7 +166,7 @@ impl NodeAddress {
         (0..self.server.0.len()).map(|position| self.only(&[position]))
     }
 
-    /// Refuses a list. A command about the node that it talks to must not fail over to another.
+    /// Rejects a list. A command about the node that it talks to must not fail over to another.
     pub(super) fn require_one(&self) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.server.0.len() == 1,
@@ -286,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn hosts_get_the_default_port_and_mistakes_are_refused() {
+    fn hosts_get_the_default_port_and_mistakes_are_rejected() {
         let list = parse_list("n1, n2:1,::1,[::2],n3/nacos,http://proxy").unwrap();
         assert_eq!(
             list.0.join(" "),

@@ -22,8 +22,7 @@ pub(super) const FULL_READ_TIMEOUT: Duration =
 /// The blockers that a step accepts.
 #[derive(Args)]
 pub(super) struct WaiverArgs {
-    /// Go on despite this blocker. The status and each refusal show the names. May be given several
-    /// times.
+    /// Ignore this blocker, as named in the status or the error. Can be repeated.
     #[arg(long, value_name = "BLOCKER", value_delimiter = ',')]
     waive: Vec<String>,
 }
@@ -46,10 +45,11 @@ impl WaiverArgs {
 /// The servers of another registry.
 #[derive(Args)]
 pub(super) struct RemoteArgs {
-    /// Main addresses of its servers, such as http://HOST:8848. The nodes connect to them.
+    /// Main addresses of the remote servers, such as http://HOST:8848. Roster's nodes must be able
+    /// to reach them.
     #[arg(required = true, value_name = "URL", value_delimiter = ',')]
     urls: Vec<String>,
-    /// PEM file with the CA of their certificates [default: the CAs that the nodes trust]
+    /// PEM file with the remote servers' CA [default: the nodes' system CAs]
     #[arg(long, value_name = "FILE")]
     source_ca: Option<PathBuf>,
 }
@@ -206,7 +206,7 @@ fn describe_migration(status: &OriginStatus) -> Vec<String> {
         lines.push("exported: nothing (read-only)".to_owned());
     } else if status.exporters.is_empty() && status.exported > 0 {
         lines.push(format!(
-            "exported: not confirmed, so callers on Nacos may lack {} instances",
+            "exported: not confirmed, so subscribers on Nacos may be missing {} instances",
             status.exported
         ));
     } else {

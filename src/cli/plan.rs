@@ -20,7 +20,7 @@ use tokio::time::timeout;
 
 use crate::{
     ApiArgs,
-    client::{CHANGE_TIMEOUT, is_tls_failure, reason_of, refused},
+    client::{CHANGE_TIMEOUT, is_tls_failure, reason_of, rejected},
     config::format_diff,
     failover::{RequestEffect, is_unreachable},
     joined, printable, variant_name,
@@ -35,13 +35,13 @@ const WARNING_TIMEOUT: Duration = Duration::from_secs(10);
 // The options of all commands whose changes have a plan.
 #[derive(Args)]
 pub(super) struct PlanArgs {
-    /// Show what would change and who would be affected, and change nothing.
+    /// Show the change and its impact without applying it.
     #[arg(long)]
     pub(super) dry_run: bool,
-    /// Only print the warnings about a change, and do not ask. Without a terminal, nothing asks.
+    /// Print warnings without asking for confirmation. This is the default without a terminal.
     #[arg(long, short)]
     yes: bool,
-    /// Change nothing and fail if there is a warning about the change.
+    /// Fail without changing anything if there is a warning.
     #[arg(long)]
     fail_on_warnings: bool,
 }
@@ -98,7 +98,7 @@ impl PlanArgs {
 
     /// Shows the warnings of the plan, and returns the requests to send, or `None` after a dry run.
     /// On a terminal and with `--fail-on-warnings` they are tied to their plan, so that the node
-    /// refuses those that would do something else. Then this fails if the plan refuses one of them,
+    /// rejects those that would do something else. Then this fails if the plan rejects one of them,
     /// if it has a fatal warning, or if the operator does not agree.
     pub(super) async fn review(
         &self,
@@ -227,24 +227,24 @@ pub(super) async fn fetch_plan(
     Ok(plan)
 }
 
-/// Fails with the error that the first refused request would get.
+/// Fails with the error that the first rejected request would get.
 fn check_steps(plan: &ChangePlan) -> anyhow::Result<()> {
-    match plan.steps.iter().find_map(|step| step.refusal.clone()) {
-        Some(refusal) => Err(refused(refusal)),
+    match plan.steps.iter().find_map(|step| step.rejection.clone()) {
+        Some(rejection) => Err(rejected(rejection)),
         None => Ok(()),
     }
 }
 
 /// Prints a plan. Fails if the real command would.
 fn report_dry_run(target: &ApiArgs, plan: &ChangePlan) -> anyhow::Result<()> {
-    // The error below says all about a single refused step.
-    let has_only_refusal = matches!(&plan.steps[..], [step] if step.refusal.is_some());
-    if target.json || !has_only_refusal {
+    // The error below says all about a single rejected step.
+    let has_only_rejection = matches!(&plan.steps[..], [step] if step.rejection.is_some());
+    if target.json || !has_only_rejection {
         target.report(plan, &format!("{}\nNothing was changed.", describe(plan)))?;
     }
 
     check_steps(plan)?;
-    ensure!(!plan.has_refusals(), "a change would be refused");
+    ensure!(!plan.has_rejections(), "a change would be rejected");
     Ok(())
 }
 
@@ -267,14 +267,14 @@ fn describe(plan: &ChangePlan) -> String {
     let mut lines = Vec::new();
     let is_single = plan.changes().count() == 1;
     for step in &plan.steps {
-        if let Some(refusal) = &step.refusal {
-            lines.push(format!("REFUSED  {}", printable(&refusal.message)));
+        if let Some(rejection) = &step.rejection {
+            lines.push(format!("REJECTED {}", printable(&rejection.message)));
         }
         if step.merge == MergeOutcome::Merged {
-            lines.push("Somebody else has changed other lines. Those changes are kept.".into());
+            lines.push("Someone else has changed other lines. Those changes are kept.".into());
         }
         if step.merge == MergeOutcome::Overwritten {
-            lines.push("This undoes a change by somebody else.".into());
+            lines.push("This undoes a change by someone else.".into());
         }
         for change in &step.changes {
             describe_change(change, is_single, &mut lines);
@@ -283,10 +283,10 @@ fn describe(plan: &ChangePlan) -> String {
 
     for impact in &plan.services {
         lines.push(format!(
-            "callable instances of {}: {} -> {}; subscribers: {}",
+            "available instances of {}: {} -> {}; subscribers: {}",
             printable(&impact.service.name),
-            impact.callable_before,
-            impact.callable_after,
+            impact.available_before,
+            impact.available_after,
             describe_clients(impact.affected_subscribers.as_ref())
         ));
     }
@@ -312,8 +312,8 @@ fn describe(plan: &ChangePlan) -> String {
 /// Adds the lines for one value. Among several values, only those that are replaced have details.
 fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<String>) {
     let value = format!("{} {}", variant_name(&change.kind), printable(&change.name));
-    if let Some(refusal) = &change.refusal_message {
-        return lines.push(format!("REFUSED  {value}: {}", printable(refusal)));
+    if let Some(rejection) = &change.rejection_message {
+        return lines.push(format!("REJECTED {value}: {}", printable(rejection)));
     }
 
     lines.push(format!("{:<8} {value}", variant_name(&change.action)));
@@ -352,7 +352,7 @@ fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<Stri
         lines.push(printable(&format!("  {}: {before} -> {after}", field.name)));
     }
     if change.diff_omitted {
-        lines.push("  The diff is left out, because the plan is too large.".into());
+        lines.push("  The diff is omitted, because the plan is too large.".into());
     } else if !change.diff.hunks.is_empty() {
         lines.push(format_diff(&change.diff));
     }

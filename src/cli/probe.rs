@@ -14,9 +14,10 @@ use serde_json::{Map, Value};
 
 use crate::{ApiArgs, ServiceGroup, millis, plan::PlanArgs, printable};
 
-/// Show or set how the persistent instances of a cluster are checked. Without one of --tcp, --http,
-/// --mysql and --none, the command shows the current check. Options that are left out keep their
-/// values, unless they belong to another type of check.
+/// Show or set the health check for persistent instances.
+///
+/// Without --tcp, --http, --mysql or --none, the command shows the current check. Omitted options
+/// keep their values, unless they belong to another type of check.
 #[derive(Args)]
 pub(super) struct CheckArgs {
     /// Name of the service, without its group.
@@ -29,33 +30,33 @@ pub(super) struct CheckArgs {
     /// Port to check [default: the port of the instance]
     #[arg(long, requires = "CheckTypeArgs")]
     port: Option<u16>,
-    /// Time between two checks of an instance [default: 5s]
+    /// Interval between checks [default: 5s]
     #[arg(long, requires = "CheckTypeArgs", value_parser = humantime::parse_duration)]
     interval: Option<Duration>,
-    /// A check that takes longer has failed [default: 1s]
+    /// Timeout of each check [default: 1s]
     #[arg(long, requires = "CheckTypeArgs", value_parser = humantime::parse_duration)]
     timeout: Option<Duration>,
-    /// An instance is unhealthy after this many failed checks in a row [default: 3, or 1 if nobody
-    /// listens on the port]
+    /// Consecutive failures that make an instance unhealthy [default: 3, or 1 if the connection is
+    /// rejected]
     #[arg(long, requires = "CheckTypeArgs")]
     failure_threshold: Option<u32>,
-    /// An instance is healthy again after this many successful checks in a row [default: 3]
+    /// Consecutive successes that make an instance healthy again [default: 3]
     #[arg(long, requires = "CheckTypeArgs")]
     success_threshold: Option<u32>,
     /// HTTP status of a healthy instance [default: 200]
     #[arg(long, requires = "http")]
     expected_status: Option<u16>,
-    /// Header of the HTTP request. Repeat the option for more headers.
+    /// HTTP request header. Can be repeated.
     #[arg(long, requires = "http", value_name = "NAME:VALUE", value_parser = header)]
     header: Vec<(CompactString, CompactString)>,
     /// Log in to MySQL as this user. The password is read from the environment variable
     /// ROSTER_CHECK_PASSWORD.
     #[arg(long, requires = "mysql")]
     user: Option<CompactString>,
-    /// Send this query to MySQL after the login.
+    /// Run this MySQL query after logging in.
     #[arg(long, requires = "user")]
     query: Option<CompactString>,
-    /// Replace the whole check: options that are left out get their defaults.
+    /// Reset omitted options to their defaults.
     #[arg(long, requires = "CheckTypeArgs")]
     replace: bool,
     #[command(flatten)]
@@ -85,7 +86,7 @@ struct CheckTypeArgs {
     /// Read the greeting of a MySQL server.
     #[arg(long)]
     mysql: bool,
-    /// Check nothing. The health can be set over the API of Nacos.
+    /// Disable the check. You can then set the health through the Nacos API.
     #[arg(long)]
     none: bool,
 }
@@ -188,8 +189,8 @@ fn keep_omitted_settings(
     );
     ensure!(
         new.password.is_some() || old.user.is_none(),
-        "nobody can read the password of the check; repeat it in ROSTER_CHECK_PASSWORD, or drop \
-         the login with --replace"
+        "the check's password cannot be read back; set it again in ROSTER_CHECK_PASSWORD, or drop \
+         the credentials with --replace"
     );
     new.headers = new.headers.take().or(old.headers);
     new.expected_response_code = new.expected_response_code.or(old.expected_response_code);

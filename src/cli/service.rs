@@ -19,7 +19,7 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum ServiceCommand {
-    /// List the services of a namespace, with how many of their instances receive traffic.
+    /// List services and their available instances.
     List {
         /// Namespace of the services.
         #[arg(long, short, default_value = roster_model::DEFAULT_NAMESPACE)]
@@ -28,37 +28,38 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Find services by the beginnings of words: in their names, the addresses of instances, and
-    /// metadata such as zone=b.
+    /// Search services by name, address or metadata.
+    ///
+    /// Each word matches by prefix. Search metadata with KEY=VALUE, such as zone=b.
     Search {
-        /// Services must match all of these words. Without words, all services are listed.
+        /// Words that must all match. Without words, all services are listed.
         words: Vec<String>,
-        /// Namespace to search [default: all of them]
+        /// Namespace to search [default: all namespaces]
         #[arg(long, short, default_value = "*", hide_default_value = true)]
         #[arg(value_parser = grammar::namespace_or_all)]
         namespace: String,
-        /// Only list services that lost all instances, or whose instances are all unhealthy,
-        /// disabled or without a weight.
+        /// Only list services without an available instance.
         #[arg(long)]
         failing: bool,
-        /// Number of services to list.
+        /// Maximum number of services to list.
         #[arg(long, default_value_t = 50)]
         limit: usize,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// List the applications that lost instances, the worst first, with their callers and with the
-    /// changes of configs that they got just before.
+    /// List applications that recently lost instances.
+    ///
+    /// The most severe come first, each with its subscribers and the config changes that preceded
+    /// the loss.
     Losses {
-        /// Only this namespace [default: all of them]
+        /// Only this namespace [default: all namespaces]
         #[arg(long, short, default_value = "*", hide_default_value = true)]
         #[arg(value_parser = grammar::namespace_or_all)]
         namespace: String,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// List the services that subscribe to a service, those that it subscribes to, and the configs
-    /// that its hosts listen to.
+    /// List a service's subscribers, subscriptions and configs.
     Dependencies {
         /// Name of the service, without its group.
         service: String,
@@ -67,12 +68,15 @@ pub(super) enum ServiceCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Show or set the protection threshold of a service. When too few instances are healthy,
-    /// clients see all of them as healthy. Without --threshold or --off, the command only shows it.
+    /// Show or set a service's protection threshold.
+    ///
+    /// When too few instances are healthy, clients see all instances as healthy. Without
+    /// --threshold or --off, the command shows the current value.
     Protect {
         /// Name of the service, without its group.
         service: String,
-        /// Protect the service when this share of its instances or less is healthy, 0 to 1.
+        /// Protect the service when the healthy fraction of instances is at or below this value,
+        /// from 0 to 1.
         #[arg(long)]
         threshold: Option<f64>,
         /// Remove the threshold.

@@ -17,36 +17,40 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum SiteCommand {
-    /// Follow another cluster, and use its instances when this one has too few. Run it again to
-    /// replace all settings: options that are left out get their defaults.
+    /// Link another cluster as a standby site.
+    ///
+    /// Its instances are used when this site has too few. Run the command again to change settings.
+    /// Omitted options are reset to their defaults.
     Link {
-        /// A name for the other site. Its instances get it as the metadata roster.site.
+        /// Name for the site. Its instances carry it in the roster.site metadata.
         site: String,
         #[command(flatten)]
         remote: RemoteArgs,
-        /// Each part may end with * [default: *:*:*]
+        /// Services to import. Each part may end with * [default: *:*:*]
         #[arg(long, value_name = "NAMESPACE:GROUP:SERVICE")]
         services: Option<String>,
-        /// Of several standby sites, the one with the lowest number is used first [default: 1]
+        /// Failover order. The site with the lowest number is used first [default: 1]
         #[arg(long)]
         priority: Option<u32>,
-        /// How long callers stay at this site after a better one is back [default: 30s]
+        /// How long subscribers stay at this site after a preferred site recovers [default: 30s]
         #[arg(long, value_parser = humantime::parse_duration, value_name = "DURATION")]
         failback_delay: Option<Duration>,
-        /// The most instances to take. One counts once for each KiB [default: 200000]
+        /// Maximum number of instances to import. An instance counts once per KiB [default: 200000]
         #[arg(long, value_name = "N")]
         max_instances: Option<usize>,
         #[command(flatten)]
         waiver: WaiverArgs,
-        /// Link the site although it does not answer now, and despite all blockers.
+        /// Link the site even if it is unreachable, and ignore all blockers.
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// End a link, and remove the instances of the site. Refuses while callers have no others.
+    /// Unlink a site and remove its instances.
+    ///
+    /// Fails while subscribers have no other instances.
     Unlink {
-        /// Its name.
+        /// Name of the site.
         site: String,
         #[command(flatten)]
         waiver: WaiverArgs,
@@ -55,14 +59,14 @@ pub(super) enum SiteCommand {
         #[command(flatten)]
         missing: IgnoreNotFound,
     },
-    /// Show the age of the data of each site, and of Kubernetes.
+    /// Show how current the data from each site and Kubernetes is.
     Status(ApiArgs),
-    /// Set which sites the callers of a service get.
+    /// Set a service's failover policy.
     SetPolicy {
         /// Name of the service.
         service: String,
-        /// failover: the first site with a healthy instance; failover:N: with N of them; local:
-        /// only this site; merge: all sites.
+        /// failover: the first site with a healthy instance; failover:N: the first with N healthy
+        /// instances; local: only this site; merge: all sites.
         policy: String,
         #[command(flatten)]
         place: ServiceGroup,
@@ -106,7 +110,7 @@ pub(super) async fn run(command: SiteCommand) -> anyhow::Result<ExitCode> {
             waiver,
             target,
             missing,
-        } => missing.excuse(
+        } => missing.apply(
             &[ErrorCode::SiteNotFound],
             unlink(&site, &waiver, &target).await,
         ),

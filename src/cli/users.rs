@@ -24,7 +24,8 @@ use tokio::time::{sleep, timeout};
 use crate::{
     ApiArgs,
     encryption::KeyFileArgs,
-    failure::FailureKind,
+    failure::{CommandError, FailureKind},
+    identities::{self, IdentityCommand},
     millis,
     plan::PlanArgs,
     printable, rotations, row, table,
@@ -33,14 +34,18 @@ use crate::{
 
 #[derive(Subcommand)]
 pub(super) enum UserCommand {
-    /// List the users with their roles.
+    /// List users and their roles.
     List {
+        /// List single sign-on identities instead: those seen since the nodes started, and revoked
+        /// ones.
+        #[arg(long)]
+        external: bool,
         #[command(flatten)]
         target: ApiArgs,
     },
     /// Create a user.
-    #[command(visible_alias = "create")]
-    Add {
+    #[command(visible_alias = "add")]
+    Create {
         /// Name of the user.
         name: String,
         #[command(flatten)]
@@ -52,14 +57,15 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Set the password of a user. Without --keep-old, this ends its logins and disconnects its
-    /// clients.
+    /// Set a user's password.
+    ///
+    /// Without --keep-old, this revokes the user's tokens and disconnects its clients.
     SetPassword {
         /// Name of the user.
         name: String,
         #[command(flatten)]
         password: PasswordSource,
-        /// Rotate the password: keep the old one and its logins valid for this long, at most 30d.
+        /// Keep the old password and its tokens valid for this long, up to 30d.
         #[arg(long, value_name = "DURATION")]
         #[arg(value_parser = crate::duration_up_to::<{ limits::ROTATION_MILLIS }>)]
         keep_old: Option<Duration>,
@@ -68,16 +74,16 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// List the old passwords that are still valid, and the clients on all nodes that use them.
+    /// List old passwords that are still valid, and who uses them.
     Rotations {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Set another end for the old password of a user.
+    /// Change when a user's old password expires.
     ExtendRotation {
         /// Name of the user.
         name: String,
-        /// Keep it valid for this long from now on, at most 30d.
+        /// Keep the old password valid for this long from now, up to 30d.
         #[arg(long, value_name = "DURATION")]
         #[arg(value_parser = crate::duration_up_to::<{ limits::ROTATION_MILLIS }>)]
         keep_old: Duration,
@@ -86,7 +92,9 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// End the old password of a user at once. This disconnects the clients that still use it.
+    /// Revoke a user's old password now.
+    ///
+    /// Clients that still use it are disconnected.
     FinishRotation {
         /// Name of the user.
         name: String,
@@ -97,8 +105,10 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         missing: IgnoreNotFound,
     },
-    /// Replace a lost admin password. Needs no login: run it on the machine of a node, as root or
-    /// as the account of the node.
+    /// Reset a lost admin password.
+    ///
+    /// Needs no credentials. Run it on a node's machine, as root or as the account that runs the
+    /// node.
     ResetAdmin {
         /// Name of the user. It is created and made an admin if necessary.
         #[arg(default_value = FIRST_ADMIN)]
@@ -111,9 +121,9 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         password: PasswordSource,
     },
-    /// Delete a user and take away its roles.
-    #[command(visible_alias = "delete")]
-    Remove {
+    /// Delete a user.
+    #[command(visible_alias = "remove")]
+    Delete {
         /// Name of the user.
         name: String,
         #[command(flatten)]
@@ -123,20 +133,24 @@ pub(super) enum UserCommand {
         #[command(flatten)]
         missing: IgnoreNotFound,
     },
-    /// List the requests that were refused, or would be refused if the node had the setting
-    /// `auth = on`.
-    Refused {
+    #[command(flatten)]
+    Identity(IdentityCommand),
+    /// List recently denied requests.
+    ///
+    /// This includes requests that would be denied with `auth = on`.
+    Denied {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Sign tokens with another key. Old tokens stay valid until they expire.
+    /// Rotate the token signing key.
+    ///
+    /// Existing tokens stay valid until they expire.
     RotateTokenKey {
-        /// Read the key from standard input, in Base64:
-        /// `nacos.core.auth.plugin.nacos.token.secret.key` of a Nacos cluster, so that its tokens
-        /// are valid here. Without this flag the key is random.
+        /// Read a Base64 key from standard input instead of generating one. To accept a Nacos
+        /// cluster's tokens, pass its `nacos.core.auth.plugin.nacos.token.secret.key`.
         #[arg(long)]
         key_stdin: bool,
-        /// End all old tokens at once. All clients are disconnected, and must log in again.
+        /// Revoke all existing tokens. Every client is disconnected and must log in again.
         #[arg(long)]
         revoke: bool,
         #[command(flatten)]
@@ -150,7 +164,8 @@ pub(super) enum UserCommand {
 /// flags.
 #[derive(clap::Args)]
 pub(super) struct PasswordSource {
-    /// Read the password from standard input. Without this flag it is random, and is printed.
+    /// Read the password from standard input. By default, a random password is generated and
+    /// printed.
     #[arg(long)]
     password_stdin: bool,
 }
@@ -188,12 +203,30 @@ impl PasswordSource {
 
 #[derive(Subcommand)]
 pub(super) enum RoleCommand {
-    /// List the roles with their users and permissions.
+    /// List roles with their users and permissions.
     List {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Give a role to a user. A new role has no permissions. Users with the role ROLE_ADMIN may do everything.
+    /// Create a role for a user.
+    ///
+    /// The role has no permissions until you add them with `roster role grant`.
+    Create {
+        /// Name of the role.
+        role: String,
+        /// The role's first user. As in Nacos, a role cannot be created without one.
+        #[arg(long)]
+        user: String,
+        #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
+        target: ApiArgs,
+        #[command(flatten)]
+        similar: AllowSimilar,
+    },
+    /// Assign a role to a user.
+    ///
+    /// The role is created if it does not exist. ROLE_ADMIN grants all permissions.
     Assign {
         /// Name of the role.
         role: String,
@@ -206,7 +239,7 @@ pub(super) enum RoleCommand {
         #[command(flatten)]
         similar: AllowSimilar,
     },
-    /// Take a role from a user.
+    /// Remove a role from a user.
     Unassign {
         /// Name of the role.
         role: String,
@@ -219,14 +252,16 @@ pub(super) enum RoleCommand {
         #[command(flatten)]
         missing: IgnoreNotFound,
     },
-    /// Let the users of a role read or change services and configs. The role keeps its other permissions.
+    /// Grant a permission to a role.
+    ///
+    /// The role keeps its other permissions.
     Grant {
         #[command(flatten)]
         args: PermissionArgs,
         #[command(flatten)]
         similar: AllowSimilar,
     },
-    /// Take a permission from a role.
+    /// Revoke a permission from a role.
     Revoke {
         #[command(flatten)]
         args: PermissionArgs,
@@ -240,9 +275,9 @@ pub(super) struct PermissionArgs {
     /// Name of the role.
     role: String,
     /// namespace:group:naming/SERVICE or namespace:group:config/DATA_ID, where * is a wildcard.
-    /// 'dev:*:*' has all services and configs of dev.
+    /// 'dev:*:*' matches all services and configs in dev.
     resource: String,
-    /// r to read, w to change, rw for both.
+    /// r (read), w (write) or rw.
     action: String,
     #[command(flatten)]
     plan: PlanArgs,
@@ -251,8 +286,8 @@ pub(super) struct PermissionArgs {
 }
 
 impl PermissionArgs {
-    /// Prints what the role has now, with the verb `state`. If its other permissions would make that
-    /// untrue, prints only the `change`, and names them.
+    /// Prints what the role has now, with the verb `state`. If its other permissions would make
+    /// that untrue, prints only the `change`, and names them.
     fn report(
         &self,
         answer: &PermissionResponse,
@@ -293,8 +328,9 @@ pub(super) fn read_line() -> anyhow::Result<String> {
 /// Runs a subcommand of `roster user`.
 pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
     match command {
-        UserCommand::List { target } => list_users(&target).await,
-        UserCommand::Add {
+        UserCommand::List { external, target } if external => identities::list(&target).await,
+        UserCommand::List { target, .. } => list_users(&target).await,
+        UserCommand::Create {
             name,
             password,
             plan,
@@ -324,16 +360,16 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
             plan,
             target,
             missing,
-        } => missing.excuse(
+        } => missing.apply(
             &[ErrorCode::RotationNotFound],
             rotations::finish(&name, &plan, &target).await,
         ),
-        UserCommand::Remove {
+        UserCommand::Delete {
             name,
             plan,
             target,
             missing,
-        } => missing.excuse(
+        } => missing.apply(
             &[ErrorCode::UserNotFound],
             delete_user(&name, &plan, &target).await,
         ),
@@ -343,7 +379,8 @@ pub(super) async fn run_user(command: UserCommand) -> anyhow::Result<ExitCode> {
             keys,
             password,
         } => reset_admin(&name, &data, &keys, &password).await,
-        UserCommand::Refused { target } => list_refused(&target).await,
+        UserCommand::Identity(command) => identities::run(command).await,
+        UserCommand::Denied { target } => list_denied(&target).await,
         UserCommand::RotateTokenKey {
             key_stdin,
             revoke,
@@ -471,6 +508,17 @@ async fn reset_admin(
 pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
     match command {
         RoleCommand::List { target } => list_roles(&target).await,
+        RoleCommand::Create {
+            role,
+            user,
+            plan,
+            target,
+            similar,
+        } => {
+            similar
+                .around(create_role(&role, &user, &plan, &target))
+                .await
+        }
         RoleCommand::Assign {
             role,
             user,
@@ -488,7 +536,7 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
             plan,
             target,
             missing,
-        } => missing.excuse(
+        } => missing.apply(
             &[
                 ErrorCode::UserNotFound,
                 ErrorCode::RoleNotFound,
@@ -497,11 +545,27 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
             unassign_role(&role, &user, &plan, &target).await,
         ),
         RoleCommand::Grant { args, similar } => similar.around(grant_permission(args)).await,
-        RoleCommand::Revoke { args, missing } => missing.excuse(
+        RoleCommand::Revoke { args, missing } => missing.apply(
             &[ErrorCode::RoleNotFound, ErrorCode::PermissionNotFound],
             revoke_permission(args).await,
         ),
     }
+}
+
+/// Like [`assign_role`], but fails if the role exists. The user would get all its permissions.
+async fn create_role(
+    role: &str,
+    user: &str,
+    plan: &PlanArgs,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
+    let accounts = target.call(endpoints::LIST_ACCOUNTS, &NoInput).await?;
+    if role == ADMIN_ROLE || accounts.role_names().contains(role) {
+        let text =
+            format!("the role {role} already exists; use `roster role assign` to add a user");
+        return Err(CommandError::new(ErrorCode::Conflict, text).into());
+    }
+    assign_role(role, user, plan, target).await
 }
 
 /// Gives a role to a user, and says if that creates the role or grants nothing.
@@ -617,14 +681,14 @@ async fn list_roles(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.report(&accounts, &table.to_string())
 }
 
-/// Prints the requests that were refused, or would be with `auth = on`, so that operators find
+/// Prints the requests that were rejected, or would be with `auth = on`, so that operators find
 /// missing credentials and permissions.
-async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn list_denied(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.server.require_one()?;
-    let list = target.call(endpoints::LIST_REFUSALS, &NoInput).await?;
+    let list = target.call(endpoints::LIST_REJECTIONS, &NoInput).await?;
 
     let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);
-    for one in &list.refusals {
+    for one in &list.rejections {
         table.add_row(row(&[
             &one.from,
             &one.operation,
@@ -634,7 +698,7 @@ async fn list_refused(target: &ApiArgs) -> anyhow::Result<ExitCode> {
         ]));
     }
     say(format_args!(
-        "These are the latest refusals of one node. `roster doctor` asks all nodes."
+        "These are the latest denied requests at one node. `roster doctor` asks all nodes."
     ));
     target.report(&list, &table.to_string())
 }

@@ -126,7 +126,7 @@ impl InstanceWatch<'_> {
                     Some(ErrorCode::ServiceNotFound | ErrorCode::NamespaceNotFound) => {
                         self.list.instances.clear();
                     }
-                    // A node that is cut off refuses each empty list. But its stream announces an
+                    // A node that is cut off rejects each empty list. But its stream announces an
                     // empty service only after a real deregistration, and never after a timeout.
                     Some(ErrorCode::CutOff) if has_changed => self.list.instances.clear(),
                     Some(ErrorCode::CutOff) => {}

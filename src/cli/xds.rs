@@ -13,9 +13,10 @@ use crate::{ServiceGroup, node_address::NodeAddress, printable};
 
 #[derive(Subcommand)]
 pub(super) enum XdsCommand {
-    /// Print the bootstrap file for gRPC clients. Name it in GRPC_XDS_BOOTSTRAP, and they find
-    /// services with xds:///SERVICE. Give --server one address: a DNS name for all nodes, or a
-    /// proxy.
+    /// Print the xDS bootstrap file for gRPC clients.
+    ///
+    /// Point GRPC_XDS_BOOTSTRAP at the file, and clients can resolve xds:///SERVICE. Give --server
+    /// one address: a DNS name for all nodes, or a proxy.
     Bootstrap {
         #[command(flatten)]
         place: ServiceGroup,

@@ -9,7 +9,7 @@ use crate::{
     frame::{Frame, Section},
     links,
     page_context::{PageContext, PageError, PageResult},
-    plan::{PlanView, unless_refused},
+    plan::{PlanView, unless_rejected},
     widgets::Texts,
 };
 
@@ -80,7 +80,7 @@ struct ImportDialog<'a> {
 
 /// `POST /console/configs/import`, with an import as the step of a plan: the dialog to confirm it.
 pub(super) async fn preview_import(context: &PageContext) -> PageResult {
-    let plan = unless_refused(context.forward(endpoints::PLAN_CHANGES).await?)?;
+    let plan = unless_rejected(context.forward(endpoints::PLAN_CHANGES).await?)?;
     let dialog = ImportDialog {
         frame: context.frame(Section::Configs, context.t("import-preview")),
         preview: PlanView::new(context, &plan),
@@ -105,7 +105,7 @@ pub(super) async fn preview_revert(context: &PageContext) -> PageResult {
         ..RevertRequest::default()
     };
     let steps = vec![endpoints::REVERT_CONFIGS.request(&request).into()];
-    let plan = unless_refused(
+    let plan = unless_rejected(
         context
             .ask(endpoints::PLAN_CHANGES, &PlanRequest { steps })
             .await?,

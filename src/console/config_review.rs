@@ -1,7 +1,7 @@
 //! The dialog before a config changes: the diff, how many listeners it reaches, and what somebody
 //! else has changed meanwhile.
 //!
-//! The form in the dialog is tied to its plan. So the API refuses the change if the config changes
+//! The form in the dialog is tied to its plan. So the API rejects the change if the config changes
 //! once more, and the browser asks for a new review.
 
 use askama::Template;
@@ -16,7 +16,7 @@ use crate::{
     frame::{Frame, Section},
     links,
     page_context::{PageContext, PageError, PageResult},
-    plan::{PlanView, unless_refused},
+    plan::{PlanView, unless_rejected},
     widgets::Texts,
 };
 
@@ -85,7 +85,7 @@ async fn concurrent_change(
 /// plan: the review of that draft, which began with the revision `base`.
 pub(super) async fn review_draft(context: &PageContext) -> PageResult {
     let config = context.config();
-    let plan = unless_refused(context.forward(endpoints::PLAN_CHANGES).await?)?;
+    let plan = unless_rejected(context.forward(endpoints::PLAN_CHANGES).await?)?;
     let (Some(step), Some(change)) = (plan.steps.first(), plan.changes().next()) else {
         return Err(PageError::Forbidden);
     };
@@ -151,7 +151,7 @@ pub(super) async fn review_version(context: &PageContext) -> PageResult {
     let request = PlanRequest {
         steps: vec![request.into()],
     };
-    let plan = unless_refused(context.ask(endpoints::PLAN_CHANGES, &request).await?)?;
+    let plan = unless_rejected(context.ask(endpoints::PLAN_CHANGES, &request).await?)?;
 
     let mut undone_author = None;
     if let Some(step) = plan.steps.first()

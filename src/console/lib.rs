@@ -4,7 +4,7 @@
 //! `page_context.rs`, which authenticates the session cookie or redirects to the login page, and
 //! chooses the language. `service.rs` then asks the API for the instances, subscribers and history
 //! of the service, and fills `templates/service.html`, with the navigation from `frame.rs`. If the
-//! API refuses a request, the visitor gets an error page instead. Either response leaves with the
+//! API rejects a request, the visitor gets an error page instead. Either response leaves with the
 //! security headers.
 //!
 //! The console is a client of the public API. To render a page, it sends requests to the handlers

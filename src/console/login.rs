@@ -344,7 +344,8 @@ async fn revoke_token(console: &Console, browser: &Parts) -> Result<(), StatusCo
     let token = token.parse().expect("the token comes from a header");
     request.headers_mut().insert("accesstoken", token);
 
-    // A login with an old password may not log out. Other refusals mean that it has ended already.
+    // A login with an old password may not log out. Other rejections mean that it has ended
+    // already.
     let (status, body) = console.call(request).await;
     let has_old_password = serde_json::from_slice::<ErrorResponse>(&body.unwrap_or_default())
         .is_ok_and(|error| error.reason == ErrorCode::NewPasswordRequired);

@@ -70,7 +70,7 @@ impl OriginsPage<'_> {
         ]
     }
 
-    /// The steps that a blocker refuses, as their buttons are called.
+    /// The steps that a blocker rejects, as their buttons are called.
     fn blocked_steps(&self, origin: &OriginStatus, blocker: &Blocker) -> Vec<Label> {
         let name = |step: &OriginStep| match step {
             OriginStep::SwitchConfig if origin.configs_switched => self.frame.t("switch-back"),

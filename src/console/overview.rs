@@ -187,6 +187,6 @@ async fn read_local_findings(context: &PageContext) -> Result<Vec<DoctorFinding>
         .findings;
 
     // Services that nobody can call have their own list.
-    findings.retain(|finding| finding.kind != FindingKind::NoneCallable.name());
+    findings.retain(|finding| finding.kind != FindingKind::NoneAvailable.name());
     Ok(findings)
 }

@@ -46,7 +46,7 @@ const NAMESPACE_COOKIE: &str = "roster-namespace";
 /// Why a page cannot be shown.
 #[derive(Debug, Error)]
 pub(super) enum PageError {
-    /// The API refused a request.
+    /// The API rejected a request.
     #[error("{}", .0.message)]
     Api(ErrorResponse),
     /// The page is only for changes that the visitor may not make.
@@ -58,7 +58,7 @@ pub(super) enum PageError {
 }
 
 impl PageError {
-    /// Whether the API refused the request with this code.
+    /// Whether the API rejected the request with this code.
     pub(super) fn is(&self, code: ErrorCode) -> bool {
         matches!(self, Self::Api(error) if error.reason == code)
     }
@@ -70,7 +70,8 @@ impl From<askama::Error> for PageError {
     }
 }
 
-/// Turns a refusal with the code `absent` into `None`, for a page that only leaves out a part then.
+/// Turns a rejection with the code `absent` into `None`, for a page that only leaves out a part
+/// then.
 pub(super) fn none_if<T>(
     absent: ErrorCode,
     answer: Result<T, PageError>,
@@ -178,7 +179,8 @@ pub(super) fn authenticate(console: &Console, parts: &Parts) -> Result<Principal
         .authenticate_token(credentials, ClientAddress::of(&parts.extensions))
         .with_agent(agent(&parts.headers));
 
-    // A visitor without a token is about to log in. Skip the check, so that no refusal is recorded.
+    // A visitor without a token is about to log in. Skip the check, so that no rejection is
+    // recorded.
     if token.is_none() && console.ops.authorizer.mode() == AuthMode::On {
         return Err(AuthError::NoLogin);
     }
@@ -195,7 +197,7 @@ fn needs_login(why: &AuthError) -> bool {
 }
 
 /// The response for a visitor who is not let in: the way to the login, if that can help.
-fn refusal_response(uri: &Uri, why: &AuthError) -> Response {
+fn rejection_response(uri: &Uri, why: &AuthError) -> Response {
     if !needs_login(why) {
         return (StatusCode::SERVICE_UNAVAILABLE, why.to_string()).into_response();
     }
@@ -297,7 +299,7 @@ impl PageContext {
         }
 
         let principal =
-            authenticate(console, &parts).map_err(|why| refusal_response(&parts.uri, &why))?;
+            authenticate(console, &parts).map_err(|why| rejection_response(&parts.uri, &why))?;
         let language = language_of(&parts.headers);
 
         Ok(Self {
@@ -379,7 +381,7 @@ impl PageContext {
     }
 
     /// Whether the visitor may change a service and its instances. Pages have no buttons that the
-    /// API would refuse.
+    /// API would reject.
     pub(super) fn may_change(&self, service: &ServiceName) -> bool {
         let service = ServiceKey::new(&service.namespace, &service.group, &service.name);
         service.is_ok_and(|service| {
@@ -397,7 +399,8 @@ impl PageContext {
 
     /// Reads the visitor's namespaces, and checks `home`. It stays the one that the visitor chose,
     /// if that is among them. Otherwise it is the first one in which the visitor may read services,
-    /// or else configs. The lists of services and of configs prefer one in which they are not empty.
+    /// or else configs. The lists of services and of configs prefer one in which they are not
+    /// empty.
     async fn load_namespaces(&mut self) {
         // A node that is loading has no list, but can still show its cluster.
         self.namespaces = self
@@ -576,7 +579,7 @@ fn render_error(context: &PageContext, error: &PageError) -> Response {
     let status = match error {
         // The login has ended during the request. A page has no challenge that a 401 could name.
         PageError::Api(ErrorResponse { code: 401, .. }) => StatusCode::FORBIDDEN,
-        PageError::Api(refusal) => StatusCode::from_u16(refusal.code).unwrap_or_default(),
+        PageError::Api(rejection) => StatusCode::from_u16(rejection.code).unwrap_or_default(),
         PageError::Forbidden => StatusCode::FORBIDDEN,
         PageError::Page(_) => StatusCode::INTERNAL_SERVER_ERROR,
     };

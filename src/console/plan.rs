@@ -52,7 +52,7 @@ impl<'a> PlanView<'a> {
     }
 
     fn is_open(&self, change: &PlannedChange) -> bool {
-        change.refusal_message.is_some()
+        change.rejection_message.is_some()
             || change.skip_message.is_some()
             || change.action == PlanAction::Replace
             || (change.action == PlanAction::Create && !self.is_long)
@@ -60,7 +60,7 @@ impl<'a> PlanView<'a> {
 
     fn badge(&self, change: &PlannedChange) -> Badge {
         match change.action {
-            _ if change.refusal_message.is_some() => Badge::bad(self.frame.t("plan-refused")),
+            _ if change.rejection_message.is_some() => Badge::bad(self.frame.t("plan-rejected")),
             _ if change.skip_message.is_some() => Badge::weak(self.frame.t("plan-not-reverted")),
             PlanAction::Create => Badge::good(self.frame.t("plan-create")),
             PlanAction::Replace => Badge::weak(self.frame.t("plan-replace")),
@@ -72,8 +72,8 @@ impl<'a> PlanView<'a> {
 
     fn figures(&self, impact: &ServiceImpact) -> Vec<KeyFigure> {
         let mut figures = vec![
-            KeyFigure::new(self.frame.t("ready-before"), impact.callable_before, ""),
-            KeyFigure::new(self.frame.t("ready-after"), impact.callable_after, ""),
+            KeyFigure::new(self.frame.t("ready-before"), impact.available_before, ""),
+            KeyFigure::new(self.frame.t("ready-after"), impact.available_after, ""),
         ];
         if let Some(subscribers) = &impact.affected_subscribers {
             let count = subscribers.count as usize;
@@ -83,10 +83,10 @@ impl<'a> PlanView<'a> {
     }
 }
 
-/// Fails with the refusal of a step, for a dialog that would have nothing to confirm.
-pub(super) fn unless_refused(plan: ChangePlan) -> Result<ChangePlan, PageError> {
-    match plan.steps.iter().find_map(|step| step.refusal.clone()) {
-        Some(refusal) => Err(PageError::Api(refusal)),
+/// Fails with the rejection of a step, for a dialog that would have nothing to confirm.
+pub(super) fn unless_rejected(plan: ChangePlan) -> Result<ChangePlan, PageError> {
+    match plan.steps.iter().find_map(|step| step.rejection.clone()) {
+        Some(rejection) => Err(PageError::Api(rejection)),
         None => Ok(plan),
     }
 }

@@ -60,9 +60,9 @@ mod tests {
     fn times_and_commands_are_found() {
         let at = SentencePart::Moment("2026-12-23 12:03:10 UTC", "2026-12-23T12:03:10Z".to_owned());
         assert_eq!(
-            parts("a is missing since 2026-12-23 12:03:10 UTC. `roster audit` shows who."),
+            parts("a has been missing since 2026-12-23 12:03:10 UTC. `roster audit` shows who."),
             [
-                SentencePart::Text("a is missing since "),
+                SentencePart::Text("a has been missing since "),
                 at,
                 SentencePart::Text(". "),
                 SentencePart::Code("roster audit"),

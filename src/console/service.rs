@@ -128,7 +128,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     pager_query.push(("address", address));
     pager_query.push(("sort", context.param("sort")));
 
-    let is_harmless = totals.callable_count == 0
+    let is_harmless = totals.ready_count == 0
         && totals.lost_count > 0
         && harmless_losses(read_incidents(context).await?.as_ref()).contains(&service);
     let mut state = service_state(context.language, totals);
@@ -141,7 +141,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     }
 
     let events = events?;
-    let is_impaired = totals.callable_count == 0 || totals.lost_count > 0;
+    let is_impaired = totals.ready_count == 0 || totals.lost_count > 0;
     let diagnosis = events
         .as_ref()
         .filter(|events| is_impaired || events.has_problem)

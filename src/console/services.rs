@@ -63,7 +63,7 @@ pub(super) fn service_state(language: Language, totals: &InstanceTotals) -> Badg
         Badge::bad(language.t("all-lost"))
     } else if totals.instance_count == 0 {
         Badge::idle(language.t("no-instances"))
-    } else if totals.callable_count == 0 {
+    } else if totals.ready_count == 0 {
         Badge::bad(language.t("only-failing"))
     } else if totals.lost_count > 0 {
         Badge::weak(language.t("some-lost"))
@@ -95,7 +95,7 @@ pub(super) fn found_state(
         instance_count: found.instance_count,
         healthy_count: found.healthy_count,
         not_checked_count: found.not_checked_count,
-        callable_count: found.callable_count,
+        ready_count: found.ready_count,
         lost_count: found.lost_count,
         availability: found.availability,
         ..Default::default()

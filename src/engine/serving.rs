@@ -95,7 +95,7 @@ pub struct PeerSummary {
     pub has_quorum_without_this_node: bool,
 }
 
-/// Why a node refuses a request that another node may answer.
+/// Why a node rejects a request that another node may answer.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Unavailability {
     /// The node is fenced. The text says why, and what the operator can do.
@@ -126,7 +126,7 @@ pub enum Access {
     /// It is still getting the data. A request may wait a moment for that, and then fails.
     Wait,
     /// It does not answer, however long a caller waits.
-    Refuse(Unavailability),
+    Reject(Unavailability),
 }
 
 impl Access {
@@ -140,7 +140,7 @@ impl Access {
         match self {
             Self::Serve => Ok(()),
             Self::Wait => Err(NodeError::Recovering),
-            Self::Refuse(cause) => Err(NodeError::Unavailable(cause.clone())),
+            Self::Reject(cause) => Err(NodeError::Unavailable(cause.clone())),
         }
     }
 }
@@ -173,7 +173,7 @@ pub struct ServingPolicy {
     /// For connections, registrations and heartbeats.
     pub clients: Clients,
     /// Whether an empty list may only mean that the instances are at nodes that this one misses.
-    pub doubts_empty_lists: bool,
+    pub distrusts_empty_lists: bool,
     /// Whether load balancers should send clients, and a rollout may go on to the next node.
     pub is_ready: bool,
 }
@@ -184,7 +184,7 @@ impl Default for ServingPolicy {
             persistent: Access::Serve,
             ephemeral: Access::Serve,
             clients: Clients::Accept,
-            doubts_empty_lists: false,
+            distrusts_empty_lists: false,
             is_ready: true,
         }
     }
@@ -197,7 +197,7 @@ impl Default for ServingPolicy {
 pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy {
     let fence = node.raft.fences.first_key_value();
     let persistent = match (fence, node.raft.data) {
-        (Some((fence, why)), _) => Access::Refuse(Unavailability::Fenced(*fence, why.clone())),
+        (Some((fence, why)), _) => Access::Reject(Unavailability::Fenced(*fence, why.clone())),
         (None, DataState::Missing | DataState::CatchingUp) => Access::Wait,
         (None, DataState::Stale | DataState::Current) => Access::Serve,
     };
@@ -239,7 +239,7 @@ pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy 
         persistent,
         ephemeral,
         clients,
-        doubts_empty_lists: node.is_cut_off,
+        distrusts_empty_lists: node.is_cut_off,
     }
 }
 
@@ -281,23 +281,23 @@ impl ServingPolicy {
     /// The subscriptions and queries of SDKs do not ask this. Applications would not start at the
     /// last node that runs, if they could not subscribe to a service without providers.
     pub fn check_empty_list(&self) -> Result<(), NodeError> {
-        if self.doubts_empty_lists {
+        if self.distrusts_empty_lists {
             return Err(NodeError::Unavailable(Unavailability::CutOff));
         }
         Ok(())
     }
 
-    /// Whether a stream must not be sent a list of this service if that has no callable instance.
+    /// Whether a stream must not be sent a list of this service if that has no available instance.
     /// The instances have only timed out here, and may be alive on the other side of a cut.
     pub fn withholds_if_empty(&self, service: &ServiceView) -> bool {
-        self.doubts_empty_lists && service.has_timed_out
+        self.distrusts_empty_lists && service.has_timed_out
     }
 
     /// Whether a stream may be sent the state of this service now. If not, the stream must read the
     /// service again when the service or the policy changes.
     pub fn may_stream(&self, service: &ServiceView) -> bool {
-        let is_doubted = self.withholds_if_empty(service) && service.callable().is_empty();
-        self.check_service(Some(service)).is_ok() && !is_doubted
+        let is_withheld = self.withholds_if_empty(service) && service.available().is_empty();
+        self.check_service(Some(service)).is_ok() && !is_withheld
     }
 
     /// Fails unless the node takes new connections and streams.

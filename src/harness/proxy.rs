@@ -6,7 +6,7 @@
 //! no data. Data is never lost, reordered or changed. This needs no privileges.
 //!
 //! The address of a dead node refuses connections, as its own port would. Unlike in a real network,
-//! that refusal also crosses a cut link.
+//! that rejection also crosses a cut link.
 
 use std::{
     collections::BTreeMap,
@@ -190,7 +190,7 @@ impl ProxyLinks {
 
     /// Refuses new connections to `node`, as the port of a dead process does. Open connections end
     /// when the node closes them. Does nothing for a node that the proxy does not serve.
-    pub async fn refuse(&self, node: usize) {
+    pub async fn reject(&self, node: usize) {
         let mut listener = match self.ports.lock().get_mut(&node) {
             Some(port) => std::mem::take(&mut port.listener),
             None => return,
@@ -198,7 +198,7 @@ impl ProxyLinks {
         listener.shutdown().await;
     }
 
-    /// Ends [`Self::refuse`] as soon as the node listens again.
+    /// Ends [`Self::reject`] as soon as the node listens again.
     pub fn resume(self: &Arc<Self>, node: usize) -> io::Result<()> {
         if let Some(port) = self.ports.lock().get_mut(&node)
             && port.listener.is_empty()
@@ -280,8 +280,8 @@ impl ProxyLinks {
     }
 
     /// Copies one direction of a connection, and delays or holds back each chunk as the condition
-    /// of the link demands. `dialled` is the link over which the connection was opened. Returns when
-    /// the input has ended and is delivered, or a write fails.
+    /// of the link demands. `dialled` is the link over which the connection was opened. Returns
+    /// when the input has ended and is delivered, or a write fails.
     async fn pump(
         &self,
         from: usize,
@@ -382,7 +382,7 @@ mod tests {
 
     #[tokio::test]
     #[cfg_attr(not(target_os = "linux"), ignore = "needs reserved ports")]
-    async fn the_port_of_a_dead_node_refuses_and_stays_taken() {
+    async fn the_port_of_a_dead_node_rejects_and_stays_taken() {
         let node = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let links = ProxyLinks::new(1);
         let (any_port, real) = ((Ipv4Addr::LOCALHOST, 0).into(), node.local_addr().unwrap());
@@ -397,7 +397,7 @@ mod tests {
             };
             timeout(Duration::from_secs(60), accepted).await.unwrap();
 
-            links.refuse(0).await;
+            links.reject(0).await;
             let error = TcpStream::connect(address).await.unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
             let error = TcpListener::bind(address).await.unwrap_err();

@@ -87,7 +87,7 @@ impl Logouts {
         }
     }
 
-    /// Whether a token must be refused because of a logout. Once there are `limits::LOGOUTS`, a
+    /// Whether a token must be rejected because of a logout. Once there are `limits::LOGOUTS`, a
     /// token that expires before all of them also counts as logged out, because its logout may be
     /// forgotten.
     pub fn contains(&self, token: &TokenId) -> bool {
@@ -122,7 +122,7 @@ pub struct Revocation {
 }
 
 impl Revocation {
-    /// Whether a token that was `issued` at this time is refused. Tokens from before the identity
+    /// Whether a token that was `issued` at this time is rejected. Tokens from before the identity
     /// was restored stay so, because they may be stolen. Tokens have whole seconds.
     pub fn covers(&self, issued: Millis) -> bool {
         self.restored
@@ -356,7 +356,7 @@ pub struct TokenKeys {
     pub current: Box<[u8]>,
     /// Keys whose tokens are still valid, and until when, in milliseconds since 1970.
     pub previous: Vec<(Box<[u8]>, Millis)>,
-    /// Users that were deleted or got another password. Their tokens from Nacos are refused,
+    /// Users that were deleted or got another password. Their tokens from Nacos are rejected,
     /// because these do not say which password they are for.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub changed_users: BTreeSet<CompactString>,
@@ -479,7 +479,7 @@ pub fn check_account_name(what: &str, name: &str) -> Result<(), String> {
     }
 }
 
-/// Why a change of users, roles or permissions is refused.
+/// Why a change of users, roles or permissions is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum AccessError {
     /// A user with this name exists.

@@ -60,7 +60,7 @@ impl AuditedRequest {
     const TEXT_BYTES: usize = 256;
 
     /// Cuts texts that are too long, so that the record fits into [`limits::AUDIT_RECORD_BYTES`].
-    /// A larger one would make the state machine refuse the change.
+    /// A larger one would make the state machine reject the change.
     pub fn bounded(mut self) -> Self {
         let optional = [
             &mut self.user,

@@ -24,8 +24,8 @@ pub enum CloseReason {
     TooSlow,
     /// The client did not set up the connection in time.
     NeverSetUp,
-    /// The set-up was refused.
-    Refused,
+    /// The set-up was rejected.
+    Rejected,
     /// The permissions of the user changed.
     PermissionsChanged,
     /// This node stops.
@@ -54,7 +54,7 @@ impl CloseReason {
             CloseReason::Silent => "silent",
             CloseReason::TooSlow => "too-slow",
             CloseReason::NeverSetUp => "never-set-up",
-            CloseReason::Refused => "refused",
+            CloseReason::Rejected => "rejected",
             CloseReason::PermissionsChanged => "permissions-changed",
             CloseReason::ShuttingDown => "shutting-down",
             CloseReason::ProxiedTransportBroke => "proxied-transport-broke",
@@ -92,7 +92,7 @@ impl CloseReason {
             | Self::TransportEnded
             | Self::StreamEnded
             | Self::NeverSetUp
-            | Self::Refused
+            | Self::Rejected
             | Self::PermissionsChanged => false,
         }
     }

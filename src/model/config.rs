@@ -274,7 +274,7 @@ impl Config {
             == (&other.content, &other.attributes, &other.audience)
     }
 
-    /// Refuses a content of only white space, as Nacos does. It usually comes from a variable that
+    /// Rejects a content of only white space, as Nacos does. It usually comes from a variable that
     /// is not set, and clients take it for a config without any values. This is no part of
     /// [`Config::check`], so that such a config can still be imported, copied and restored.
     pub fn check_new_content(content: &str) -> Result<(), ConfigError> {
@@ -288,7 +288,7 @@ impl Config {
         Ok(())
     }
 
-    /// Fails for an empty content, for attributes that Nacos refuses, and for too long an author or
+    /// Fails for an empty content, for attributes that Nacos rejects, and for too long an author or
     /// message. Does not check the size of the content.
     pub fn check(&self) -> Result<(), ConfigError> {
         if self.content.is_empty() {
@@ -473,7 +473,7 @@ impl ConfigOperation {
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum ConfigError {
     /// The precondition does not hold.
-    #[error("somebody else has changed {0}; read it again, and repeat your change")]
+    #[error("someone else has changed {0}; reload it and try again")]
     Changed(ConfigKey),
     /// An apply would undo an update of the config by this author.
     #[error("{1} has changed {0} outside of apply; put that change into its file, or force it")]
@@ -497,7 +497,7 @@ impl ConfigError {
     /// The text of Nacos for [`ConfigError::Changed`].
     pub const CHANGED_IN_NACOS: &str = "Cas publish fail, server md5 may have changed.";
 
-    /// Refuses a text with more than `limit` characters, in the words of Nacos.
+    /// Rejects a text with more than `limit` characters, in the words of Nacos.
     pub(super) fn check_length(name: &str, text: &str, limit: usize) -> Result<(), Self> {
         if text.chars().count() > limit {
             Err(Self::Invalid(format!("too long {name}, over {limit}")))

@@ -11,7 +11,7 @@ pub enum WriteMode {
     /// An ordinary write, by a person or an application. It replaces whatever is there.
     #[default]
     Update,
-    /// A write from a directory. It is remembered as an [`AppliedConfig`], and refused if it would
+    /// A write from a directory. It is remembered as an [`AppliedConfig`], and rejected if it would
     /// undo an update.
     Apply,
     /// Like [`WriteMode::Apply`], but it may undo an update.

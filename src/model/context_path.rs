@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_path_is_refused_with_an_example() {
+    fn an_invalid_path_is_rejected_with_an_example() {
         for text in [
             "///",
             "/a//b",

@@ -6,7 +6,7 @@ use thiserror::Error;
 
 use crate::{AccessError, ClientId, ClusterVersion, ConfigError, ServiceKey, StorageError, limits};
 
-/// Why a change was refused. It changed nothing.
+/// Why a change was rejected. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 pub enum RegistryError {
     /// The client is not connected (Nacos `ClientManager.checkClientIsLegal`). All nodes never
@@ -69,12 +69,12 @@ pub enum RegistryError {
     #[error("namespaceId [{0}] already exist.")]
     NamespaceExists(CompactString),
     /// There are as many namespaces as there may be.
-    #[error("there are {0} namespaces, which is the limit; delete one that is not used any more")]
+    #[error("there are {0} namespaces, which is the limit; delete an unused one")]
     TooManyNamespaces(usize),
-    /// A change of users, roles or permissions is refused.
+    /// A change of users, roles or permissions is rejected.
     #[error(transparent)]
     Access(#[from] AccessError),
-    /// A change of a config is refused.
+    /// A change of a config is rejected.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A value is too large, or there is no room for it.

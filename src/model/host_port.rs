@@ -18,7 +18,7 @@ pub struct HostPort {
 
 /// The text is no `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
-#[error("`{0}` is no host:port such as 10.0.0.1:8848, node-1:8848 or [::1]:8848")]
+#[error("`{0}` is not a host:port such as 10.0.0.1:8848, node-1:8848 or [::1]:8848")]
 pub struct HostPortError(String);
 
 /// Nacos clients add this to the main port to get the gRPC port.
@@ -116,7 +116,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_address_is_refused() {
+    fn what_is_no_address_is_rejected() {
         for given in [
             "",
             "a",

@@ -160,7 +160,7 @@ impl Instance {
 
     /// Whether clients would call the instance: it is healthy and enabled, and its weight is above
     /// zero.
-    pub fn is_callable(&self) -> bool {
+    pub fn is_available(&self) -> bool {
         self.healthy && self.enabled && self.weight > 0.0
     }
 
@@ -338,22 +338,25 @@ mod tests {
     }
 
     #[test]
-    fn heart_beat_times_are_ordered_or_refused() {
-        let refused = |pairs: &[(&str, &str)]| {
+    fn heart_beat_times_are_ordered_or_rejected() {
+        let rejected = |pairs: &[(&str, &str)]| {
             with_metadata(pairs).check_legal() == Err(InstanceError::HeartBeat)
         };
-        assert!(!refused(&[]));
-        assert!(refused(&[(HEART_BEAT_INTERVAL, "20000")]));
-        assert!(refused(&[
+        assert!(!rejected(&[]));
+        assert!(rejected(&[(HEART_BEAT_INTERVAL, "20000")]));
+        assert!(rejected(&[
             (HEART_BEAT_TIMEOUT, "6000"),
             (IP_DELETE_TIMEOUT, "4000")
         ]));
-        assert!(!refused(&[
+        assert!(!rejected(&[
             (HEART_BEAT_INTERVAL, "1000"),
             (HEART_BEAT_TIMEOUT, "6000"),
             (IP_DELETE_TIMEOUT, "4000")
         ]));
-        assert!(!refused(&[(HEART_BEAT_INTERVAL, "abc")]), "text is ignored");
+        assert!(
+            !rejected(&[(HEART_BEAT_INTERVAL, "abc")]),
+            "text is ignored"
+        );
     }
 
     #[test]
@@ -383,7 +386,7 @@ mod tests {
             ..Instance::default()
         };
         assert_eq!(
-            instance.check_legal().expect_err("refused").to_string(),
+            instance.check_legal().expect_err("rejected").to_string(),
             "Instance 'clusterName' should be characters with only 0-9a-zA-Z-. (current: c_1)"
         );
     }

@@ -1,4 +1,4 @@
-//! The types that all other crates use. Constructors validate, and refuse with the messages that
+//! The types that all other crates use. Constructors validate, and reject with the messages that
 //! Nacos clients know.
 //!
 //! Follow one registration through them. A client, identified by a [`ClientId`], sends the name of
@@ -115,8 +115,8 @@ pub use origin::{
     Migration, Origin, OriginOperation, OriginSettings, Remote, SiteLink, SitePolicy, ValueCopy,
 };
 pub use probe::{
-    HealthStatus, HttpProbeError, InstanceHealth, OWN_PROBE, Probe, ProbePace, ProbePaceError,
-    ProbeResult,
+    HealthStatus, HttpProbeError, InstanceHealth, OWN_PROBE, Probe, ProbeResult, ProbeTiming,
+    ProbeTimingError,
 };
 pub use proposal::{
     Command, ExpiredValue, MetadataOperation, Outcome, PersistentOperation, Proposal, ProposalId,

@@ -25,8 +25,8 @@ pub const OLD_PASSWORDS: usize = 3;
 pub const ROTATION_MILLIS: u64 = 30 * 24 * 3_600_000;
 /// Clients over HTTP that a node remembers with their logins, for plans and rotations.
 pub const HTTP_CLIENTS: usize = 4_096;
-/// Deleted users and users with a new password that are remembered, to refuse their tokens from
-/// Nacos. With more, all tokens from Nacos are refused.
+/// Deleted users and users with a new password that are remembered, to reject their tokens from
+/// Nacos. With more, all tokens from Nacos are rejected.
 pub const CHANGED_USERS: usize = ACCESS_ENTRIES;
 /// External identities that a node remembers for lists. It forgets the one that was idle longest.
 pub const SEEN_IDENTITIES: usize = 4_096;
@@ -69,7 +69,8 @@ pub const AUDIT_RECORD_BYTES: usize = 4 * 1024;
 /// Longest text that a config can be allowed to have. It is one entry of the log, and the next
 /// entry waits for it.
 pub const CONFIG_BYTES: usize = 1024 * 1024;
-/// Largest encoding of one value in the Raft state: the longest config with all its attributes fits.
+/// Largest encoding of one value in the Raft state: the longest config with all its attributes
+/// fits.
 pub const VALUE_BYTES: usize = 2 * CONFIG_BYTES;
 /// The same for kinds of values that have little more than names. A user with [`LOGOUTS`] fits.
 pub const SMALL_VALUE_BYTES: usize = 16 * 1024;

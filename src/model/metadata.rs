@@ -77,7 +77,7 @@ impl Metadata {
         self.0.len()
     }
 
-    /// Refuses metadata of more than `max_bytes` bytes.
+    /// Rejects metadata of more than `max_bytes` bytes.
     pub fn check_length(&self, max_bytes: usize) -> Result<(), ParamError> {
         if self.bytes() > max_bytes {
             Err(ParamError::Length("Metadata", max_bytes))

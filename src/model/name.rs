@@ -35,7 +35,7 @@ pub struct ServiceKey {
 impl ServiceKey {
     /// Builds a validated key. A blank namespace or group becomes the default one. Fails if a part
     /// is too long or has illegal characters. A blank `name` passes, because clients may query it,
-    /// so registrations must refuse it themselves.
+    /// so registrations must reject it themselves.
     pub fn new(namespace: &str, group: &str, name: &str) -> Result<Self, ParamError> {
         let namespace = or_default(namespace, DEFAULT_NAMESPACE);
         let group = or_default(group, DEFAULT_GROUP);
@@ -213,8 +213,8 @@ pub fn is_namespace(id: &str) -> bool {
 }
 
 /// Whether `roster chaos` could have chosen this id for its test data. Those providers die on
-/// purpose, so nodes do not report them as lost or flapping. The prefix alone is not enough, because
-/// people may use it too.
+/// purpose, so nodes do not report them as lost or flapping. The prefix alone is not enough,
+/// because people may use it too.
 pub fn is_scratch_namespace(id: &str) -> bool {
     id.strip_prefix(SCRATCH_NAMESPACE_PREFIX)
         .is_some_and(|number| number.len() == 8 && number.chars().all(|c| c.is_ascii_hexdigit()))
@@ -225,7 +225,7 @@ fn is_space(c: char) -> bool {
     matches!(c, ' ' | '\t'..='\r')
 }
 
-/// Whether a character is ASCII white space or a common Chinese ideograph. Nacos 2.3 refuses both
+/// Whether a character is ASCII white space or a common Chinese ideograph. Nacos 2.3 rejects both
 /// in addresses and service names.
 fn is_space_or_ideograph(c: char) -> bool {
     is_space(c) || matches!(c, '\u{4E00}'..='\u{9FA5}')

@@ -176,7 +176,7 @@ pub struct ValueCopy {
 /// Which sites the callers of a service get. It is the label `roster.sites` of the service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SitePolicy {
-    /// `failover` or `failover:N`: the first site with so many callable instances, the own one
+    /// `failover` or `failover:N`: the first site with so many available instances, the own one
     /// first.
     Failover(usize),
     /// `local`: only the own site.

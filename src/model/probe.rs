@@ -16,7 +16,7 @@ pub const OWN_PROBE: &str = "roster.check";
 /// How often a cluster is probed, and how many results change the health. A value that is not set
 /// has its default.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ProbePace {
+pub struct ProbeTiming {
     /// Time between two probes of an instance.
     pub interval: Option<Millis>,
     /// After this time without a result, a probe has failed.
@@ -27,9 +27,9 @@ pub struct ProbePace {
     pub recoveries: Option<u32>,
 }
 
-/// Why a [`ProbePace`] is refused.
+/// Why a [`ProbeTiming`] is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-pub enum ProbePaceError {
+pub enum ProbeTimingError {
     /// The interval is too short or too long.
     #[error("the interval of health checks must be between 1 second and 1 hour")]
     Interval,
@@ -41,7 +41,7 @@ pub enum ProbePaceError {
     Count,
 }
 
-/// Why the settings of an HTTP probe are refused.
+/// Why the settings of an HTTP probe are rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum HttpProbeError {
     /// With a host in the path, callers could reach any address in the network of the server.
@@ -52,7 +52,7 @@ pub enum HttpProbeError {
     Headers,
 }
 
-impl ProbePace {
+impl ProbeTiming {
     /// The milliseconds between two probes of an instance: as set, or 5 s by default.
     pub fn interval(&self) -> Millis {
         self.interval.unwrap_or(limits::PROBE_MILLIS)
@@ -68,14 +68,14 @@ impl ProbePace {
     }
 
     /// Checks that the interval, the timeout and the numbers of results are within their limits.
-    pub fn check_legal(&self) -> Result<(), ProbePaceError> {
+    pub fn check_legal(&self) -> Result<(), ProbeTimingError> {
         if !limits::PROBE_INTERVALS.contains(&self.interval()) {
-            return Err(ProbePaceError::Interval);
+            return Err(ProbeTimingError::Interval);
         }
         if self.timeout.is_some_and(|timeout| {
             timeout < limits::LEAST_PROBE_TIMEOUT_MILLIS || timeout >= self.interval()
         }) {
-            return Err(ProbePaceError::Timeout);
+            return Err(ProbeTimingError::Timeout);
         }
         let counts = [self.failures, self.recoveries];
         if counts
@@ -83,7 +83,7 @@ impl ProbePace {
             .flatten()
             .any(|count| !limits::PROBE_RESULTS.contains(&count))
         {
-            return Err(ProbePaceError::Count);
+            return Err(ProbeTimingError::Count);
         }
         Ok(())
     }
@@ -237,7 +237,7 @@ impl ClusterMetadata {
             ip: instance.ip.clone(),
             port,
             checker,
-            timeout: self.pace.timeout(),
+            timeout: self.timing.timeout(),
         })
     }
 }
@@ -258,32 +258,32 @@ mod tests {
 
     #[test]
     fn a_check_ends_before_the_next_one() {
-        let pace = |interval, timeout| ProbePace {
+        let timing = |interval, timeout| ProbeTiming {
             interval,
             timeout,
-            ..ProbePace::default()
+            ..ProbeTiming::default()
         };
         assert_eq!(
-            (pace(None, None).interval(), pace(None, None).timeout()),
+            (timing(None, None).interval(), timing(None, None).timeout()),
             (5_000, 1_000)
         );
-        assert_eq!(pace(Some(1_000), None).timeout(), 500);
+        assert_eq!(timing(Some(1_000), None).timeout(), 500);
         // Two changes that each were legal.
-        assert_eq!(pace(Some(1_000), Some(3_000)).timeout(), 999);
+        assert_eq!(timing(Some(1_000), Some(3_000)).timeout(), 999);
         assert_eq!(
-            pace(Some(1_000), Some(1_000)).check_legal(),
-            Err(ProbePaceError::Timeout)
+            timing(Some(1_000), Some(1_000)).check_legal(),
+            Err(ProbeTimingError::Timeout)
         );
-        assert_eq!(pace(None, Some(4_999)).check_legal(), Ok(()));
+        assert_eq!(timing(None, Some(4_999)).check_legal(), Ok(()));
         assert_eq!(
-            pace(Some(999), None).check_legal(),
-            Err(ProbePaceError::Interval)
+            timing(Some(999), None).check_legal(),
+            Err(ProbeTimingError::Interval)
         );
-        let never = ProbePace {
+        let never = ProbeTiming {
             failures: Some(0),
-            ..ProbePace::default()
+            ..ProbeTiming::default()
         };
-        assert_eq!(never.check_legal(), Err(ProbePaceError::Count));
+        assert_eq!(never.check_legal(), Err(ProbeTimingError::Count));
     }
 
     #[test]

@@ -37,7 +37,8 @@ pub enum Proposal {
     Access(AccessOperation),
     /// Changes a config.
     Config(ConfigOperation),
-    /// Adds the audit record for a change of the members, whose own log entries have no room for it.
+    /// Adds the audit record for a change of the members, whose own log entries have no room for
+    /// it.
     RecordMemberChange(Box<AuditedRequest>),
     /// Raises the cluster version, unless it is that high already.
     RaiseVersion(ClusterVersion),
@@ -164,7 +165,7 @@ pub enum MetadataOperation {
     /// Removes a service without instances, and all its settings.
     Remove { service: ServiceKey },
     /// Replaces the settings of a cluster. It need not have instances. Where the new settings say
-    /// nothing about the pace of its health checks, the old pace stays.
+    /// nothing about the timing of its health checks, the old timing stays.
     UpdateCluster {
         service: ServiceKey,
         cluster: CompactString,
@@ -241,8 +242,10 @@ pub enum Outcome {
     Done,
     /// There is no instance at the address any more. Says whether there was one.
     Deregistered(bool),
-    /// The change is refused. Nothing changed.
-    Refused(RegistryError),
+    /// The change is rejected. Nothing changed.
+    // Backups of 1.0.0-rc.2 have this name.
+    #[serde(rename = "Refused")]
+    Rejected(RegistryError),
     /// The proposal is so old that nobody knows any more whether the change was already made. It is
     /// not made now.
     Late,

@@ -78,7 +78,8 @@ impl QuotaTable {
 /// An entry of a [`QuotaTable`] is invalid or repeated.
 #[derive(Debug, Error)]
 #[error(
-    "`{0}` is no quota; write NAMESPACE=NUMBER once for each namespace, or *=NUMBER for all others"
+    "`{0}` is not a valid quota; write NAMESPACE=NUMBER once for each namespace, or *=NUMBER for \
+     all others"
 )]
 pub struct QuotaTableError(String);
 

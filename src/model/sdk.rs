@@ -57,8 +57,8 @@ pub struct SdkProfile {
     /// Whether the client sometimes connects twice after a lost connection. It then cancels the
     /// streams of the first new connection, even if it has just registered on it.
     pub reconnects_twice: bool,
-    /// Whether the client repeats a registration or subscription that a node has refused.
-    pub repeats_refused_requests: bool,
+    /// Whether the client repeats a registration or subscription that a node has rejected.
+    pub repeats_rejected_requests: bool,
     /// Whether the client sends health checks while it is idle, so that silence shows a fault.
     pub sends_health_checks: bool,
     /// Whether the client is known to answer each detection request at once, so that it can be
@@ -83,7 +83,7 @@ const UNKNOWN: SdkProfile = SdkProfile {
     needs_reset_target: false,
     handles_stream_errors: true,
     reconnects_twice: false,
-    repeats_refused_requests: true,
+    repeats_rejected_requests: true,
     sends_health_checks: false,
     answers_detection: false,
     ignores_empty_lists: false,
@@ -107,7 +107,7 @@ const GO: SdkProfile = SdkProfile {
     reconnect_lease: 10_000,
     resets_cleanly: true,
     needs_reset_target: true,
-    repeats_refused_requests: false,
+    repeats_rejected_requests: false,
     sends_health_checks: true,
     answers_detection: true,
     ignores_empty_lists: true,
@@ -143,7 +143,7 @@ const RUST: SdkProfile = SdkProfile {
     reconnect_lease: 25_000,
     moves_by: Some(MoveMethod::Close),
     moves_reliably: false,
-    repeats_refused_requests: false,
+    repeats_rejected_requests: false,
     sends_health_checks: true,
     answers_detection: true,
     ignores_empty_lists: true,

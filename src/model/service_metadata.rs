@@ -4,7 +4,7 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::{HostPort, Metadata, ProbePace, Secret, SteadyTime};
+use crate::{HostPort, Metadata, ProbeTiming, Secret, SteadyTime};
 
 /// Settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -60,8 +60,10 @@ pub struct ClusterMetadata {
     /// Labels of the cluster.
     pub metadata: Metadata,
     /// How often it is checked, and how many results count.
-    #[serde(default, skip_serializing_if = "ProbePace::is_default")]
-    pub pace: ProbePace,
+    // Backups of 1.0.0-rc.2 have this name.
+    #[serde(rename = "pace")]
+    #[serde(default, skip_serializing_if = "ProbeTiming::is_default")]
+    pub timing: ProbeTiming,
 }
 
 impl Default for ClusterMetadata {
@@ -71,7 +73,7 @@ impl Default for ClusterMetadata {
             check_port: 80,
             use_instance_port: true,
             metadata: Metadata::default(),
-            pace: ProbePace::default(),
+            timing: ProbeTiming::default(),
         }
     }
 }

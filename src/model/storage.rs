@@ -1,4 +1,4 @@
-//! Limits for the bytes of persistent data, and the refusals at these limits.
+//! Limits for the bytes of persistent data, and the rejections at these limits.
 
 use std::fmt;
 

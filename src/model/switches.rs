@@ -34,7 +34,7 @@ pub enum SwitchKind {
     /// Milliseconds.
     Millis,
     /// Pauses between health checks: an object with `min` and `max` milliseconds and a `factor`.
-    ProbePace,
+    ProbeTiming,
     /// A share of the nodes.
     Share,
     /// A number of checks.
@@ -52,7 +52,7 @@ pub enum SwitchKind {
 /// All switches.
 pub const SWITCHES: [SwitchRow; 28] = {
     use SwitchKind::{
-        Addresses, Count, Flag, LimitedUrls, Millis, ProbePace, Share, Status, Version,
+        Addresses, Count, Flag, LimitedUrls, Millis, ProbeTiming, Share, Status, Version,
     };
     /// A switch that changes what Roster does.
     const fn row(
@@ -130,19 +130,19 @@ pub const SWITCHES: [SwitchRow; 28] = {
         kept(
             "httpHealthParams",
             "httpHealthParams",
-            ProbePace,
+            ProbeTiming,
             r#"{"max":5000,"min":500,"factor":0.85}"#,
         ),
         kept(
             "tcpHealthParams",
             "tcpHealthParams",
-            ProbePace,
+            ProbeTiming,
             r#"{"max":5000,"min":1000,"factor":0.75}"#,
         ),
         kept(
             "mysqlHealthParams",
             "mysqlHealthParams",
-            ProbePace,
+            ProbeTiming,
             r#"{"max":3000,"min":2000,"factor":0.65}"#,
         ),
         kept("distroThreshold", "distroThreshold", Share, "0.7"),

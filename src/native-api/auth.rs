@@ -1,4 +1,4 @@
-//! Roster's own operations on access: refusals, the audit trail, logins, logouts, and the key for
+//! Roster's own operations on access: rejections, the audit trail, logins, logouts, and the key for
 //! tokens.
 
 use base64::{Engine, prelude::BASE64_STANDARD};
@@ -8,7 +8,8 @@ use roster_model::Proposal;
 use roster_ops::audit::AuditReport;
 use roster_schema::{
     AuditParams, CHANGED, ChangeResponse, DeviceLogin, DevicePollRequest, DevicePollResponse,
-    ErrorCode, LoginRequest, LoginResponse, NoInput, RefusalList, RefusedRequests, TokenKeyRequest,
+    ErrorCode, LoginRequest, LoginResponse, NoInput, RejectedRequests, RejectionList,
+    TokenKeyRequest,
 };
 
 use crate::{
@@ -16,24 +17,24 @@ use crate::{
     resolve,
 };
 
-/// `GET /roster/v1/access/refusals`: lists which requests were refused lately, the newest first.
-/// With `auth = observe`, these are the requests that would have been refused.
-pub(crate) async fn refusals(context: &Context, _: NoInput) -> ApiResult<RefusalList> {
-    let refusals = context
+/// `GET /roster/v1/access/rejections`: lists which requests were rejected lately, the newest first.
+/// With `auth = observe`, these are the requests that would have been rejected.
+pub(crate) async fn rejections(context: &Context, _: NoInput) -> ApiResult<RejectionList> {
+    let rejections = context
         .api
         .authorizer
-        .refusals()
+        .rejections()
         .into_iter()
-        .map(|refusal| RefusedRequests {
-            message: refusal.why.to_string(),
-            operation: refusal.operation.name().into(),
-            target: refusal.target,
-            from: refusal.from,
-            count: refusal.count,
-            last_refused_at: refusal.last,
+        .map(|rejection| RejectedRequests {
+            message: rejection.why.to_string(),
+            operation: rejection.operation.name().into(),
+            target: rejection.target,
+            from: rejection.from,
+            count: rejection.count,
+            last_rejected_at: rejection.last,
         });
-    Ok(RefusalList {
-        refusals: refusals.collect(),
+    Ok(RejectionList {
+        rejections: rejections.collect(),
     })
 }
 

@@ -166,14 +166,14 @@ pub(crate) async fn restore(
     };
 
     Ok(Prepared::new(change, move |proposals| async move {
-        // The plan decides which values are refused, with or without `apply`.
+        // The plan decides which values are rejected, with or without `apply`.
         let mut planner = api.planner(&context.principal)?;
         let change = Change {
             is_restore: true,
             ..proposals.clone().into()
         };
         let planning = api.work_on_configs(&context.principal, move || planner.rehearse(change));
-        restore.note_refusals(planning.await?);
+        restore.note_rejections(planning.await?);
 
         if request.apply {
             api.apply_restore(&sender.writer, &mut restore, proposals)
@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_backup_at_the_same_time_is_refused() {
+    fn a_second_backup_at_the_same_time_is_rejected() {
         let roster_schema::ErrorResponse { code, message, .. } =
             no_backup(GroupError::Busy).body(Default::default());
         assert_eq!(code, 503);

@@ -66,7 +66,7 @@ pub(crate) async fn clone(
         .configs()
         .prepare_import(&sender, None, copies, policy)
         .await?;
-    refuse_skipped(&report, policy)?;
+    reject_skipped(&report, policy)?;
 
     Ok(Prepared::new(change, move |proposals| async move {
         let report = context
@@ -74,13 +74,13 @@ pub(crate) async fn clone(
             .configs()
             .apply_import(&sender, proposals, report, policy)
             .await?;
-        refuse_skipped(&report, policy)?;
+        reject_skipped(&report, policy)?;
         Ok(CHANGED)
     }))
 }
 
 /// Fails if a config was left out: because it exists, or because it has changed since its plan.
-fn refuse_skipped(report: &ImportReport, policy: ConflictPolicy) -> ApiResult<()> {
+fn reject_skipped(report: &ImportReport, policy: ConflictPolicy) -> ApiResult<()> {
     let Some(skipped) = report.skipped.first() else {
         return Ok(());
     };
@@ -148,7 +148,7 @@ pub(crate) async fn import(
             .apply_import(&sender, proposals, report, policy)
             .await?;
         if policy == ConflictPolicy::Overwrite {
-            refuse_skipped(&report, policy)?;
+            reject_skipped(&report, policy)?;
         }
 
         let skipped = report.skipped.into_iter().map(|key| SkippedConfig {

@@ -218,7 +218,7 @@ fn chosen_format(name: &str, known: ConfigFormat, key: &ConfigKey) -> ApiResult<
     })
 }
 
-/// Refuses a draft that no config can hold, as the registry would. This comes before the draft is
+/// Rejects a draft that no config can hold, as the registry would. This comes before the draft is
 /// parsed, compared or merged, because each of these takes many times its bytes.
 fn check_draft_size(content: &str) -> ApiResult<()> {
     if content.len() > limits::CONFIG_BYTES {
@@ -285,7 +285,7 @@ async fn merge_draft(
 }
 
 /// `POST /roster/v1/configs/content`: sets the content of a config, or starts a gray release.
-/// Attributes that it does not name stay. Invalid syntax is refused unless `skipCheck` is set, and
+/// Attributes that it does not name stay. Invalid syntax is rejected unless `skipCheck` is set, and
 /// `expectedMd5` makes the change a compare-and-set.
 pub(crate) async fn publish(
     context: &Context,
@@ -345,7 +345,7 @@ pub(crate) async fn new_version(
 fn parse_audience(ips: Option<&[CompactString]>, tag: &str) -> ApiResult<Audience> {
     let mut addresses = String::new();
     if let Some(ips) = ips {
-        // An empty list is refused, because all clients would get the content instead of none.
+        // An empty list is rejected, because all clients would get the content instead of none.
         if ips.is_empty() || ips.iter().any(|ip| ip.parse::<IpAddr>().is_err()) {
             return Err(bad_request("grayIps must be one or more IP addresses"));
         }
@@ -435,7 +435,7 @@ pub(crate) async fn compare_draft(
 }
 
 /// `POST /roster/v1/configs/restore`: makes a former version the current one. The config may have
-/// been removed meanwhile. A version of a gray release is refused.
+/// been removed meanwhile. A version of a gray release is rejected.
 pub(crate) async fn restore(
     context: &Context,
     request: RestoreConfigRequest,
@@ -462,7 +462,7 @@ pub(crate) async fn restore(
 
 /// `POST /roster/v1/configs/promote`: makes a gray release the content for all clients. It first
 /// publishes and then stops the gray release, so the clients of that release never get the old
-/// content. Unless it is forced, it is refused if it would undo a change of the config.
+/// content. Unless it is forced, it is rejected if it would undo a change of the config.
 pub(crate) async fn promote(
     context: &Context,
     request: PromoteRequest,

@@ -109,7 +109,7 @@ fn prepare_undo<'a>(
     target: &DrainTarget,
 ) -> ApiResult<Prepared<'a, DrainResponse>> {
     for service in context.api.drains().services_to_drain(target)? {
-        // This tells a plan not to show a refusal about a service that the sender may not read.
+        // This tells a plan not to show a rejection about a service that the sender may not read.
         let service = context.authorize(service.into_inner())?;
         check_undo_is_effective(context, &service, target)?;
     }

@@ -33,7 +33,7 @@ pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<IdentityLis
     Ok(context.api.identities().await)
 }
 
-/// `POST /roster/v1/access/revocations`: refuses all tokens of an identity. An unknown identity is
+/// `POST /roster/v1/access/revocations`: rejects all tokens of an identity. An unknown identity is
 /// an error, because access would otherwise stay unnoticed after a typing mistake.
 pub(crate) async fn revoke(
     context: &Context,

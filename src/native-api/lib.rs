@@ -10,8 +10,8 @@
 //! entry.
 //!
 //! A POST has its parameters in a JSON object, and other requests have them in the query. Each has
-//! one spelling. A request with a parameter that its operation does not have is refused, so nothing
-//! is ignored in silence.
+//! one spelling. A request with a parameter that its operation does not have is rejected, so
+//! nothing is ignored in silence.
 
 mod accounts;
 mod auth;
@@ -128,7 +128,7 @@ static BODY_MEMBERS: LazyLock<BTreeMap<&str, Vec<String>>> = LazyLock::new(|| {
     members
 });
 
-/// Refuses parameters that are unknown, in the wrong place, or repeated.
+/// Rejects parameters that are unknown, in the wrong place, or repeated.
 fn check_names(context: &Context, route: &Route) -> ApiResult<()> {
     let takes_body = route.method == Method::Post;
     let body = body_members(context)?;

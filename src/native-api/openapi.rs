@@ -263,7 +263,7 @@ fn native_operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
             "content": {route.content_type: {"schema": (route.response)(schemas)}},
         },
         "default": {
-            "description": "Refused, with the reason.",
+            "description": "Rejected, with the reason.",
             "content": {"application/json": {"schema": error}},
         },
     });
@@ -293,7 +293,7 @@ fn native_operation(route: &Route, schemas: &mut SchemaGenerator) -> Value {
 
 /// The OpenAPI object for a JSON body. Its example consists of the first example of each member.
 fn request_body(mut schema: Schema) -> Value {
-    // `check_names` refuses other members. serde cannot, because requests have flattened parts.
+    // `check_names` rejects other members. serde cannot, because requests have flattened parts.
     schema.insert("additionalProperties".into(), false.into());
 
     let mut example = Map::new();
@@ -379,10 +379,10 @@ fn responses(route: &Route, version: ApiVersion, faults: &[u16]) -> Value {
     let mut responses = Map::new();
     responses.insert("200".into(), success(route, version));
     if !route.params.is_empty() {
-        responses.insert("400".into(), refusal(route, version));
+        responses.insert("400".into(), rejection(route, version));
     }
     for status in faults {
-        responses.insert(status.to_string(), refusal(route, version));
+        responses.insert(status.to_string(), rejection(route, version));
     }
     Value::Object(responses)
 }
@@ -409,14 +409,14 @@ fn success(route: &Route, version: ApiVersion) -> Value {
 /// The OpenAPI response object for an error status of a Nacos route. The v1 API returns errors as
 /// plain text, except for batches of configs. The others return JSON, or plain text if the
 /// parameter check fails.
-fn refusal(route: &Route, version: ApiVersion) -> Value {
+fn rejection(route: &Route, version: ApiVersion) -> Value {
     let words = json!({"schema": {"type": "string"}});
     let fault = json!({"schema": {"$ref": "#/components/schemas/Fault"}});
     let content = match version {
         ApiVersion::V1 if route.path != "/v1/cs/configs" => json!({"text/plain": words}),
         _ => json!({"application/json": fault, "text/plain": words}),
     };
-    json!({"description": "Refused, with the reason.", "content": content})
+    json!({"description": "Rejected, with the reason.", "content": content})
 }
 
 /// Members that may be null although their example is not.

@@ -152,7 +152,7 @@ pub(crate) async fn plan(
         let change = match prepare(context, &step, &new_namespaces).await {
             Some(Ok(change)) => change,
             Some(Err(error)) => {
-                planner.add_refused(error.body(context.language()));
+                planner.add_rejected(error.body(context.language()));
                 continue;
             }
             None => {

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_model::{
-    ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MASK, MetadataOperation, ParamName, ProbePace,
-    Proposal, check_param,
+    ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MASK, MetadataOperation, ParamName,
+    ProbeTiming, Proposal, check_param,
 };
 use roster_runtime::probe::parse_header;
 use roster_schema::{
@@ -46,7 +46,7 @@ pub(crate) async fn show(
 
     let checker = describe_checker(
         &settings.checker,
-        settings.pace,
+        settings.timing,
         context.principal.is_admin(),
     );
     let port = if settings.use_instance_port {
@@ -69,7 +69,7 @@ pub(crate) async fn change(
 ) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let service = resolve::service(context, &request.service).await?;
     let cluster = cluster_name(request.cluster.as_deref().unwrap_or_default())?;
-    let (checker, pace) = parse_checker(&request.checker)?;
+    let (checker, timing) = parse_checker(&request.checker)?;
     resolve::cluster(context, &service, &cluster)?;
 
     // Ephemeral instances are never probed, so the check would have no effect.
@@ -85,7 +85,7 @@ pub(crate) async fn change(
     let defaults = ClusterMetadata::default();
     let metadata = ClusterMetadata {
         checker,
-        pace,
+        timing,
         check_port: request.port.unwrap_or(defaults.check_port),
         use_instance_port: request.port.is_none(),
         ..defaults
@@ -103,14 +103,14 @@ pub(crate) async fn change(
 /// `is_admin`. Not even admins get the password back.
 fn describe_checker(
     checker: &HealthChecker,
-    pace: ProbePace,
+    timing: ProbeTiming,
     is_admin: bool,
 ) -> HealthCheckSettings {
     let mut settings = HealthCheckSettings {
-        interval_millis: pace.interval,
-        timeout_millis: pace.timeout,
-        failure_threshold: pace.failures,
-        success_threshold: pace.recoveries,
+        interval_millis: timing.interval,
+        timeout_millis: timing.timeout,
+        failure_threshold: timing.failures,
+        success_threshold: timing.recoveries,
         ..HealthCheckSettings::default()
     };
 
@@ -156,7 +156,7 @@ fn join_headers(
 ) -> ApiResult<CompactString> {
     let mut joined = Vec::new();
     for (name, value) in headers.into_iter().flatten() {
-        refuse_mask(value == MASK)?;
+        reject_mask(value == MASK)?;
         let header = format!("{name}:{value}");
         if name.contains(':') || header.contains('|') || parse_header(&header).is_none() {
             return Err(bad_request(format!(
@@ -168,8 +168,8 @@ fn join_headers(
     Ok(joined.join("|").into())
 }
 
-/// Refuses a masked secret, which a caller may send back with the settings that it has read.
-fn refuse_mask(is_masked: bool) -> ApiResult<()> {
+/// Rejects a masked secret, which a caller may send back with the settings that it has read.
+fn reject_mask(is_masked: bool) -> ApiResult<()> {
     if is_masked {
         return Err(bad_request(format!(
             "{MASK} stands for a hidden value; send the value itself"
@@ -179,7 +179,7 @@ fn refuse_mask(is_masked: bool) -> ApiResult<()> {
 }
 
 /// Validates a health check. It must not have members that its type would ignore.
-fn parse_checker(settings: &HealthCheckSettings) -> ApiResult<(HealthChecker, ProbePace)> {
+fn parse_checker(settings: &HealthCheckSettings) -> ApiResult<(HealthChecker, ProbeTiming)> {
     use HealthCheckType::{Http, Mysql};
     for (name, kind, is_set) in [
         ("path", Http, settings.path.is_some()),
@@ -216,14 +216,14 @@ fn parse_checker(settings: &HealthCheckSettings) -> ApiResult<(HealthChecker, Pr
         },
     };
 
-    refuse_mask(checker.is_masked())?;
+    reject_mask(checker.is_masked())?;
 
-    let pace = ProbePace {
+    let timing = ProbeTiming {
         interval: settings.interval_millis,
         timeout: settings.timeout_millis,
         failures: settings.failure_threshold,
         recoveries: settings.success_threshold,
     };
-    pace.check_legal().map_err(bad_request)?;
-    Ok((checker, pace))
+    timing.check_legal().map_err(bad_request)?;
+    Ok((checker, timing))
 }

@@ -4,8 +4,9 @@
 //! The permission is checked first, so an error never tells whether a forbidden name exists. Only a
 //! name that this node lacks costs more than a lookup.
 //!
-//! Tools for people send `Prefer: handling=strict` (RFC 7240). They are also refused what a program
-//! may do on purpose: to create a name that resembles another, or to filter by an unknown one.
+//! Tools for people send `Prefer: handling=strict` (RFC 7240). They are also rejected what a
+//! program may do on purpose: to create a name that resembles another, or to filter by an unknown
+//! one.
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 
@@ -165,14 +166,14 @@ pub(crate) fn new_namespace(context: &Context, id: &str, name: &str) -> ApiResul
                 .into_iter()
                 .any(|existing| existing.as_str() == typed || is_typo(typed, existing));
             if is_taken && other != id {
-                return refuse_similar(typed, nearest_namespace(context, other_name));
+                return reject_similar(typed, nearest_namespace(context, other_name));
             }
         }
     }
     Ok(())
 }
 
-fn refuse_similar(name: &str, similar: Option<impl ToString>) -> ApiResult<()> {
+fn reject_similar(name: &str, similar: Option<impl ToString>) -> ApiResult<()> {
     if similar.is_none() {
         return Ok(());
     }
@@ -190,7 +191,7 @@ async fn check_new_name(context: &Context, name: &str, typed: WatchedName) -> Ap
     let similar = context
         .api
         .similar_name(&context.principal, context.language(), typed);
-    refuse_similar(name, similar.await)
+    reject_similar(name, similar.await)
 }
 
 /// With strict handling, fails if `name` is not among the `existing` ones, but a typo of one.
@@ -202,7 +203,7 @@ fn check_new_among(
     if !is_strict(context) || existing.contains(name) {
         return Ok(());
     }
-    refuse_similar(name, existing.iter().find(|other| is_typo(name, other)))
+    reject_similar(name, existing.iter().find(|other| is_typo(name, other)))
 }
 
 /// The error for a missing permission. A person without any right in the namespace has probably
@@ -932,7 +933,7 @@ pub(crate) async fn new_role(context: &Context, name: &str) -> ApiResult<()> {
     let lowercase = name.to_lowercase();
     let word = lowercase.trim_start_matches("role_").trim_end_matches('s');
     if is_strict(context) && !roles.contains(name) && matches!(word, "admin" | "administrator") {
-        return refuse_similar(name, Some(ADMIN_ROLE));
+        return reject_similar(name, Some(ADMIN_ROLE));
     }
     check_new_among(context, name, &roles)
 }

@@ -170,7 +170,7 @@ routes! {
     LIST_IDENTITIES => identities::list, ListIdentities;
     REVOKE_IDENTITY => identities::revoke as Prepared, RevokeIdentity;
     RESTORE_IDENTITY => identities::restore, RestoreIdentity;
-    LIST_REFUSALS => auth::refusals, ListRefusals, while_loading: true;
+    LIST_REJECTIONS => auth::rejections, ListRejections, while_loading: true;
     LIST_AUDIT_ENTRIES => auth::audit_entries, ListAuditEntries, while_loading: true;
     CHANGE_TOKEN_KEY => auth::change_key as Prepared, ChangeTokenKey, while_loading: true;
     LOGIN => auth::log_in, Login, while_loading: true, body_bytes: LOGIN_BYTES;

@@ -177,11 +177,11 @@ fn view_of(ops: &Ops, principal: &Principal, hit: &SearchHit) -> Option<ServiceV
 
 /// The availability of a found service. Its instances are scanned only if some are unavailable.
 fn availability_of(hit: &SearchHit, view: &ServiceView) -> InstanceAvailability {
-    if hit.callable < hit.instances || view.is_failed_over() {
+    if hit.available < hit.instances || view.is_failed_over() {
         return availability(view);
     }
     InstanceAvailability {
-        available_count: hit.callable,
+        available_count: hit.available,
         ..InstanceAvailability::default()
     }
 }
@@ -227,7 +227,7 @@ fn found_service(ops: &Ops, principal: &Principal, hit: SearchHit) -> FoundServi
         instance_count: hit.instances,
         healthy_count: hit.healthy,
         not_checked_count,
-        callable_count: hit.callable,
+        ready_count: hit.available,
         availability,
         subscriber_count: None,
         failing: hit.is_failing,

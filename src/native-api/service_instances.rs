@@ -119,7 +119,7 @@ impl<'a> InstancePageFilter<'a> {
             totals.instance_count += 1;
             totals.healthy_count += usize::from(instance.healthy);
             totals.enabled_count += usize::from(instance.enabled);
-            totals.callable_count += usize::from(instance.is_callable());
+            totals.ready_count += usize::from(instance.is_available());
 
             if self.matches(&instance.ip, instance.port) {
                 let position = InstancePosition {

@@ -51,8 +51,8 @@ pub enum NacosClientError {
     #[error("the server does not answer within {0:?}")]
     Timeout(Duration),
     /// The response has another `resultCode` than 200.
-    #[error("{request} is refused with {code}: {message}")]
-    Refused {
+    #[error("{request} was rejected with {code}: {message}")]
+    Rejected {
         /// The type of the request.
         request: String,
         /// The `errorCode` of the response.
@@ -197,7 +197,7 @@ impl NacosChannel {
             reader,
         };
 
-        // The server does not answer the `ConnectionSetupRequest`, but it refuses health checks
+        // The server does not answer the `ConnectionSetupRequest`, but it rejects health checks
         // until that request has arrived.
         let deadline = Instant::now() + self.timeout;
         loop {
@@ -205,7 +205,7 @@ impl NacosChannel {
                 .call("HealthCheckRequest", json!({"module": "internal"}), None)
                 .await
             {
-                Err(NacosClientError::Refused {
+                Err(NacosClientError::Rejected {
                     code: UNREGISTERED, ..
                 }) if Instant::now() < deadline => {
                     sleep(options.poll_interval).await;
@@ -228,7 +228,7 @@ impl NacosChannel {
         let head = MessageHead::read(kind, &body)?;
         match head.result_code {
             200 => Ok(head),
-            _ => Err(NacosClientError::Refused {
+            _ => Err(NacosClientError::Rejected {
                 request: kind.to_owned(),
                 code: head.error_code,
                 message: head.message.unwrap_or_default(),

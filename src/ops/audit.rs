@@ -59,7 +59,7 @@ pub struct NodeAuditEntry {
     #[serde(default)]
     pub partial: bool,
     /// Identifies the request in the whole cluster. All changes of one request have the same id.
-    /// Counted refusals and changes that the cluster has made by itself have none.
+    /// Counted rejections and changes that the cluster has made by itself have none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<u64>,
     /// The entry.
@@ -410,7 +410,7 @@ mod tests {
         let member = |at| record(at, "n1", None);
         assert_eq!(lost(&[member(1), member(2)]), [""; 0]);
 
-        // This node had only entries without a record, such as refusals.
+        // This node had only entries without a record, such as rejections.
         assert_eq!(lost(&[record(1, "n1", Some("n2"))]), ["n2 until 1"]);
 
         let old = record(1, "old", None);

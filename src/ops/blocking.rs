@@ -37,7 +37,7 @@ impl Ops {
         principal: &Principal,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, OpsError> {
-        run_in_turn(&self.config_work, principal, work).await
+        run_with_permit(&self.config_work, principal, work).await
     }
 
     /// Like [`Self::work_on_configs`], for `work` that each write needs, such as a syntax check. It
@@ -47,19 +47,19 @@ impl Ops {
         principal: &Principal,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, OpsError> {
-        run_in_turn(&self.write_checks, principal, work).await
+        run_with_permit(&self.write_checks, principal, work).await
     }
 }
 
-async fn run_in_turn<T: Send + 'static>(
+async fn run_with_permit<T: Send + 'static>(
     queue: &FairQueue,
     principal: &Principal,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, OpsError> {
-    let turn = queue.turn(principal.quota_key()).await;
-    // The turn lasts as long as the work, also if its caller hangs up.
+    let permit = queue.acquire(principal.quota_key()).await;
+    // The permit lasts as long as the work, also if its caller hangs up.
     let job = run_blocking(move || {
-        let _turn = turn;
+        let _permit = permit;
         work()
     });
     job.await.map_err(|_| OpsError::Search)

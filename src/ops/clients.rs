@@ -135,8 +135,8 @@ impl Ops {
 
         let others = self.other_nodes();
         let local = async {
-            // A scan of all clients is costly, so callers take turns.
-            let _turn = self.scan_queue.turn(principal.quota_key()).await;
+            // A scan of all clients is costly, so callers are scheduled fairly.
+            let _permit = self.scan_queue.acquire(principal.quota_key()).await;
             self.local_clients(query.clone()).await
         };
         let remote = async {

@@ -1,4 +1,4 @@
-//! Who calls whom: a connection that registers one service and subscribes to another one is a
+//! Dependencies: a connection that registers one service and subscribes to another one is a
 //! dependency between them.
 //!
 //! These are subscriptions, not measured calls. Each node knows those of its own clients.
@@ -278,7 +278,7 @@ impl Ops {
         // `merge` takes a list of entries from each node. Here the whole answer is the one entry.
         let remote = others.gather_with(request.clone(), |answer| Some(vec![answer]));
         let local = async {
-            let _turn = self.scan_queue.turn(principal.quota_key()).await;
+            let _permit = self.scan_queue.acquire(principal.quota_key()).await;
             self.local_dependencies(request.clone()).await
         };
         let (own, responses) = tokio::join!(local, remote);

@@ -31,11 +31,12 @@ impl Ops {
         self: &Arc<Self>,
         query: DisabledQuery,
     ) -> Result<DisabledList, OpsError> {
-        // Clients can disable their own instances, so only a scan finds all. Callers take turns.
-        let turn = self.scan_queue.turn(query.principal.quota_key()).await;
+        // Clients can disable their own instances, so only a scan finds all. Callers are scheduled
+        // fairly.
+        let permit = self.scan_queue.acquire(query.principal.quota_key()).await;
         let ops = self.clone();
         let scan = run_blocking(move || -> Result<DisabledList, OpsError> {
-            let _turn = turn;
+            let _permit = permit;
             let views = ops.unfiltered_views()?;
 
             let mut list = DisabledList::default();
@@ -102,7 +103,7 @@ impl DisabledQuery {
 /// Counts the instances of a service that receive traffic, and the others by reason.
 pub fn availability(view: &ServiceView) -> InstanceAvailability {
     let mut available = BTreeSet::new();
-    for instance in view.callable() {
+    for instance in view.available() {
         // The protection threshold does not bring an ejected instance back for Nacos clients.
         if !view.is_ejected(&instance) {
             available.insert(address(&instance));

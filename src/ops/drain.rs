@@ -297,8 +297,8 @@ impl<'a> Drains<'a> {
         }
     }
 
-    /// Waits like [`Drains::drain`] for the instances of a host, whose maintenance was committed with
-    /// the time `at`. Later instances are never in a list, so they need no wait.
+    /// Waits like [`Drains::drain`] for the instances of a host, whose maintenance was committed
+    /// with the time `at`. Later instances are never in a list, so they need no wait.
     pub async fn wait_for_host(
         self,
         host: &Authorized<HostKey>,
@@ -636,7 +636,7 @@ impl<'a> Drains<'a> {
                 return Ok(report);
             }
 
-            // A node delays its answer while it waits for clients, which paces this loop. With
+            // A node delays its answer while it waits for clients, which throttles this loop. With
             // silent nodes or empty lists a round may end at once, so pause to avoid spinning.
             if !report.unresponsive_nodes.is_empty() || had_empty_lists {
                 tokio::time::sleep(MAX_PAUSE).await;

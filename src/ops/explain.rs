@@ -39,7 +39,8 @@ use crate::{
 
 /// Limit for the events of one node, and for the instances in a response.
 pub const MAX_EVENTS: usize = 1_000;
-/// The most users whose denied registrations a summary describes, and the most configs that it names.
+/// The most users whose denied registrations a summary describes, and the most configs that it
+/// names.
 const MAX_CLUES: usize = 5;
 
 /// What to explain. Without a service and an IP, that is all instances and nodes.
@@ -317,7 +318,8 @@ impl Ops {
     }
 
     /// Whether any node has recorded an event or a denied registration of a service, or the end of
-    /// its instance at `address`, in the last `within` milliseconds. False if this node's flight recorder is off.
+    /// its instance at `address`, in the last `within` milliseconds. False if this node's flight
+    /// recorder is off.
     pub async fn has_events(
         &self,
         principal: &Principal,
@@ -468,7 +470,7 @@ impl Ops {
             most: filter.limit as u64,
         };
         let local = async {
-            let _turn = self.scan_queue.turn(principal.quota_key()).await;
+            let _permit = self.scan_queue.acquire(principal.quota_key()).await;
             self.local_events(filter.clone()).await
         };
         let (own, mut responses) = tokio::join!(local, others.gather_with(request, decode_events));
@@ -551,19 +553,19 @@ impl Ops {
         let since = runtime.clock().now().wall.saturating_sub(within);
 
         let mut denials = Vec::new();
-        for refusal in self.authorizer.denied_registrations(service) {
-            let from = refusal.from.to_string();
+        for rejection in self.authorizer.denied_registrations(service) {
+            let from = rejection.from.to_string();
             // Behind a proxy or NAT, the source is not the address of the instance.
-            if refusal.last >= since {
-                let user = match &refusal.why {
+            if rejection.last >= since {
+                let user = match &rejection.why {
                     AuthError::Denied(account) => Some(account.label().into()),
                     _ => None,
                 };
                 denials.push(DeniedRegistration {
                     from,
                     user,
-                    count: refusal.count,
-                    last: refusal.last,
+                    count: rejection.count,
+                    last: rejection.last,
                 });
             }
         }

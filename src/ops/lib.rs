@@ -114,7 +114,7 @@ pub struct Ops {
     pub bridges: Arc<Bridges>,
     /// Why renewed certificate files are not used, by who checks the certificate: `clients` or
     /// `nodes`.
-    pub refused_certificates: Mutex<BTreeMap<&'static str, String>>,
+    pub rejected_certificates: Mutex<BTreeMap<&'static str, String>>,
     /// Not set if the node has no settings that it could read again.
     key_file_check: OnceLock<Arc<KeyFileCheck>>,
     key_file_reads: ReadLimit,
@@ -142,7 +142,7 @@ pub struct Ops {
 /// Why an operation failed.
 #[derive(Debug, Error)]
 pub enum OpsError {
-    /// The engine refused the operation.
+    /// The engine rejected the operation.
     #[error(transparent)]
     Node(#[from] NodeError),
     /// The caller is not authenticated, or lacks a permission.
@@ -150,7 +150,8 @@ pub enum OpsError {
     Auth(#[from] AuthError),
     /// The operation needs the flight recorder, which is switched off.
     #[error(
-        "the flight recorder of this node is off; turn it on with the setting max_recorder_bytes"
+        "the flight recorder is disabled on this node; enable it with the setting \
+         max_recorder_bytes"
     )]
     RecorderOff,
     /// What could not be read from the disk, and why.
@@ -214,7 +215,7 @@ impl Ops {
             peers,
             group,
             authorizer,
-            refused_certificates: Mutex::default(),
+            rejected_certificates: Mutex::default(),
             key_file_check: OnceLock::new(),
             key_file_reads: ReadLimit::default(),
             recorder,

@@ -37,10 +37,10 @@ pub struct Restore {
 }
 
 impl Restore {
-    /// Marks the values that the plan of the proposals refuses. They are then not proposed.
-    pub fn note_refusals(&mut self, plan: StepPlan) {
+    /// Marks the values that the plan of the proposals rejects. They are then not proposed.
+    pub fn note_rejections(&mut self, plan: StepPlan) {
         for ((index, _), change) in self.differing.iter().zip(plan.changes) {
-            self.results[*index].error = change.refusal_message;
+            self.results[*index].error = change.rejection_message;
         }
     }
 

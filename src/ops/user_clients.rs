@@ -145,8 +145,8 @@ impl Ops {
         let others = self.other_nodes();
         let request = query.encode();
         let local = async {
-            // A scan of all clients is costly, so callers take turns.
-            let _turn = self.scan_queue.turn(principal.quota_key()).await;
+            // A scan of all clients is costly, so callers are scheduled fairly.
+            let _permit = self.scan_queue.acquire(principal.quota_key()).await;
             self.local_user_clients(query).await
         };
         let (own, answers) = tokio::join!(local, others.gather(request));

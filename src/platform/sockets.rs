@@ -28,7 +28,7 @@ pub fn grow_receive_buffer(socket: &Socket, bytes: usize) {
     if rustix::net::sockopt::set_socket_recv_buffer_size_force(socket, bytes).is_ok() {
         return;
     }
-    // Linux reduces a size that is too large. Other systems refuse it.
+    // Linux reduces a size that is too large. Other systems reject it.
     let _ = socket.set_recv_buffer_size(bytes);
 }
 

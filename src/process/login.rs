@@ -1,4 +1,4 @@
-//! The login of commands such as `roster cluster status`.
+//! The login of commands such as `roster status`.
 
 use std::env;
 

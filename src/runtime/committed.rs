@@ -17,7 +17,7 @@ impl Runtime {
     pub fn committed(&self, changes: Vec<CommittedChange>) {
         for part in parts(changes) {
             let reply = self.handle(Input::Committed(part));
-            debug_assert!(reply.is_ok(), "the node never refuses `Input::Committed`");
+            debug_assert!(reply.is_ok(), "the node never rejects `Input::Committed`");
         }
     }
 
@@ -27,7 +27,7 @@ impl Runtime {
     pub async fn committed_without_blocking(self: &Arc<Self>, changes: Vec<CommittedChange>) {
         for part in parts(changes) {
             let reply = self.handle_without_blocking(Input::Committed(part)).await;
-            debug_assert!(reply.is_ok(), "the node never refuses `Input::Committed`");
+            debug_assert!(reply.is_ok(), "the node never rejects `Input::Committed`");
         }
     }
 

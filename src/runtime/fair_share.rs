@@ -1,5 +1,5 @@
 //! Fair shares for users and addresses: [`Quota`] divides an amount such as memory, and
-//! [`FairQueue`] serves them in turn.
+//! [`FairQueue`] serves them round-robin.
 
 use std::{collections::HashMap, hash::Hash, net::IpAddr, sync::Arc};
 
@@ -191,23 +191,23 @@ impl<K: Eq + Hash> Drop for KeyGuard<'_, K> {
     }
 }
 
-/// A queue for work that is done one at a time. Quota keys take turns, however many requests each
-/// has.
+/// A queue for work that is done one at a time. Quota keys are scheduled fairly, however many
+/// requests each has.
 #[derive(Default)]
 pub struct FairQueue {
     quota_keys: KeyedLock<QuotaKey>,
-    turn: Arc<AsyncMutex<()>>,
+    permit: Arc<AsyncMutex<()>>,
 }
 
-/// The turn of a quota key in a [`FairQueue`]. Dropping it ends the turn.
-pub type Turn = OwnedMutexGuard<()>;
+/// A permit of a [`FairQueue`]. Dropping it releases it.
+pub type FairPermit = OwnedMutexGuard<()>;
 
 impl FairQueue {
-    /// Waits for the exclusive turn. Only one request of each quota key is in the shared queue, so
-    /// a quota key with many requests cannot starve the others.
-    pub async fn turn(&self, quota_key: QuotaKey) -> Turn {
+    /// Waits for the exclusive permit. Only one request of each quota key is in the shared queue,
+    /// so a quota key with many requests cannot starve the others.
+    pub async fn acquire(&self, quota_key: QuotaKey) -> FairPermit {
         let _first_of_its_quota_key = self.quota_keys.lock(quota_key).await;
-        self.turn.clone().lock_owned().await
+        self.permit.clone().lock_owned().await
     }
 }
 
@@ -237,7 +237,7 @@ mod tests {
     async fn a_quota_key_does_not_wait_for_all_requests_of_another() {
         let (queue, order) = (FairQueue::default(), Mutex::new(Vec::new()));
         let work = async |name| {
-            let _turn = queue.turn(user(name)).await;
+            let _permit = queue.acquire(user(name)).await;
             order.lock().push(name);
             tokio::task::yield_now().await;
         };

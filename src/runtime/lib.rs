@@ -60,7 +60,7 @@ pub use clock::Clock;
 pub use clock_ceiling::CeilingError;
 use compact_str::CompactString;
 pub use data_dir::{DataDir, DataDirError};
-pub use fair_share::{FairQueue, KeyedLock, Level, Quota, QuotaKey, Share, Turn};
+pub use fair_share::{FairPermit, FairQueue, KeyedLock, Level, Quota, QuotaKey, Share};
 pub use log::{AUDIT_TARGET, Log, LogError, LogFilter, Quoted};
 pub use memory::{MemoryLimit, release_memory};
 pub use node_id::{NodeIdFileError, random_bits};
@@ -476,7 +476,7 @@ impl Runtime {
         let now = self.clock.now();
         for input in encoded {
             let reply = locked.node.handle(now, input);
-            debug_assert!(reply.is_ok(), "the node never refuses `Input::Encoded`");
+            debug_assert!(reply.is_ok(), "the node never rejects `Input::Encoded`");
         }
         locked.node.poll(self.clock.now(), outputs);
         self.publish(&locked.node);
@@ -558,7 +558,7 @@ impl Runtime {
         let raised = self.handle(Input::CeilingStored(ceiling));
         debug_assert!(
             raised.is_ok(),
-            "the node never refuses `Input::CeilingStored`"
+            "the node never rejects `Input::CeilingStored`"
         );
     }
 }

@@ -1,8 +1,8 @@
 //! The log of this process. Its levels can be changed while it runs.
 //!
 //! Users send debug logs to maintainers. So events name things, but never have a body, a query, a
-//! header with a login, or the text of a refusal, which may quote any of these. Text that a client
-//! has chosen goes through [`Quoted`]. The events with [`AUDIT_TARGET`] are the exception.
+//! header with a login, or the text of a rejection, which may quote any of these. Text that a
+//! client has chosen goes through [`Quoted`]. The events with [`AUDIT_TARGET`] are the exception.
 //!
 //! In the fields of an event, another node is `peer`, and a cause is `reason` or `error`.
 //!
@@ -398,8 +398,8 @@ mod tests {
 
     const IS_CHILD: &str = "LOG_TEST_IS_CHILD";
 
-    /// A process has only one log, so this runs the current test again as a child, with the variable
-    /// `IS_CHILD`. Returns what the child has logged.
+    /// A process has only one log, so this runs the current test again as a child, with the
+    /// variable `IS_CHILD`. Returns what the child has logged.
     fn log_of_child() -> String {
         let thread = thread::current();
         let output = process::Command::new(env::current_exe().expect("this program"))
@@ -553,13 +553,13 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_filter_is_refused_with_its_text() {
-        let refused = LogFilter::parse("roster=loud")
+    fn an_invalid_filter_is_rejected_with_its_text() {
+        let rejected = LogFilter::parse("roster=loud")
             .expect_err("no level")
             .to_string();
         assert!(
-            refused.starts_with("setting `log`: `roster=loud` is not a log filter"),
-            "{refused}"
+            rejected.starts_with("setting `log`: `roster=loud` is not a log filter"),
+            "{rejected}"
         );
     }
 

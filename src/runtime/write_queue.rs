@@ -8,8 +8,8 @@
 //! A writer that makes no progress for some time is *stalled*. Then nobody waits, and a full queue
 //! drops new records. They are counted, and the writer later marks their place with a gap.
 //!
-//! A request stops waiting when its client hangs up. So a queue also drops new records while it holds
-//! many times its capacity.
+//! A request stops waiting when its client hangs up. So a queue also drops new records while it
+//! holds many times its capacity.
 
 use std::{
     collections::VecDeque,
@@ -32,7 +32,8 @@ const REQUEST_STALL_TIMEOUT: Duration = Duration::from_secs(1);
 const FLUSH_STALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// A flush fails after this long, even if the writer makes progress.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(15);
-/// A queue that holds this many times its capacity drops records, even if its writer is not stalled.
+/// A queue that holds this many times its capacity drops records, even if its writer is not
+/// stalled.
 const OVERFLOW_FACTOR: u64 = 16;
 
 /// The writers of this process, in the order of their start.
@@ -130,7 +131,7 @@ impl<R: Record> Job<R> {
 }
 
 impl<R: Record> WriteQueue<R> {
-    /// Creates a queue and starts its thread. Fails if the system refuses another thread.
+    /// Creates a queue and starts its thread. Fails if the system rejects another thread.
     pub fn start(kind: QueueKind, limits: QueueLimits, sink: impl Sink<R>) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             kind,
@@ -296,8 +297,8 @@ pub struct WriteProgress {
     positions: Mutex<Positions>,
     /// Notified when a job is done.
     advanced: Condvar,
-    /// Tasks take turns to wait on a blocking thread, so that all of them need only one.
-    waiting_turn: Arc<Semaphore>,
+    /// Tasks are scheduled fairly to wait on a blocking thread, so that all of them need only one.
+    waiting_permit: Arc<Semaphore>,
 }
 
 /// A position is the sum of the bytes of all jobs up to some point.
@@ -339,7 +340,7 @@ impl WriteProgress {
                 last_progress: now(),
             }),
             advanced: Condvar::new(),
-            waiting_turn: Arc::new(Semaphore::new(1)),
+            waiting_permit: Arc::new(Semaphore::new(1)),
         }
     }
 
@@ -390,14 +391,14 @@ impl WriteProgress {
             return;
         }
 
-        let turn = self.waiting_turn.clone().acquire_owned().await;
+        let permit = self.waiting_permit.clone().acquire_owned().await;
         if self.is_wait_over(goal) {
             return;
         }
 
         let progress = self.clone();
         let waiting = tokio::task::spawn_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             progress.wait(goal)
         });
         // An error means that the node stops. It then flushes the queue.

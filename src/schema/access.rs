@@ -101,11 +101,11 @@ pub struct IdentityEntry {
     pub last_seen_at: Option<Millis>,
     /// The number of its connections from Nacos SDKs.
     pub connections: u64,
-    /// Whether all its tokens are refused.
+    /// Whether all its tokens are rejected.
     pub revoked: bool,
 }
 
-/// Refuses all tokens of an external identity, until it is restored.
+/// Rejects all tokens of an external identity, until it is restored.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub struct RevokeIdentityRequest {
     /// The issuer and the subject, or the subject alone.
@@ -294,19 +294,19 @@ pub struct TokenKeyRequest {
     pub revoke: bool,
 }
 
-/// The requests that one node has refused lately.
+/// The requests that one node has rejected lately.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct RefusalList {
-    /// The refusals, the newest first.
-    pub refusals: Vec<RefusedRequests>,
+pub struct RejectionList {
+    /// The rejections, the newest first.
+    pub rejections: Vec<RejectedRequests>,
 }
 
-/// Requests of one kind that were refused lately, or would be with `auth = on`.
+/// Requests of one kind that were rejected lately, or would be with `auth = on`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
-pub struct RefusedRequests {
-    /// Why they were refused.
+pub struct RejectedRequests {
+    /// Why they were rejected.
     pub message: String,
     /// The name of their operation.
     pub operation: CompactString,
@@ -317,7 +317,7 @@ pub struct RefusedRequests {
     /// How many there were.
     pub count: u64,
     /// The time of the last one, in milliseconds since 1970.
-    pub last_refused_at: Millis,
+    pub last_rejected_at: Millis,
 }
 
 /// Logs in with a password.

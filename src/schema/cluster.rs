@@ -87,7 +87,7 @@ impl From<Suffrage> for MemberSuffrage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum NodePhase {
-    /// It loads the instances of the other nodes, and refuses clients.
+    /// It loads the instances of the other nodes, and rejects clients.
     Starting,
     /// It serves clients.
     Serving,

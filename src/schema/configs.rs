@@ -342,7 +342,7 @@ pub struct PublishRequest {
     #[schemars(extend("writeOnly" = true))]
     pub expected_md5: Option<CompactString>,
     /// The revision from which the content was edited, or 0 for a new config. Later changes by
-    /// others are merged into the content. If they concern the same lines, the request is refused.
+    /// others are merged into the content. If they concern the same lines, the request is rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_revision: Option<u64>,
     /// Publishes the content as it is if it cannot be merged with the changes since `baseRevision`.
@@ -401,8 +401,8 @@ pub struct ApplyResponse {
 }
 
 /// Reverts what one request, such as an apply or an import, did to the configs of a namespace.
-/// That includes all other requests with the same `changesetId`. Configs that have changed since stay
-/// as they are.
+/// That includes all other requests with the same `changesetId`. Configs that have changed since
+/// stay as they are.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RevertRequest {

@@ -42,13 +42,13 @@ pub struct DoctorFinding {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, IntoStaticStr, VariantArray)]
 #[strum(serialize_all = "kebab-case")]
 pub enum FindingKind {
-    /// Clients were disconnected or refused after a change of their access.
+    /// Clients were disconnected or rejected after a change of their access.
     AccessLost,
     /// The nodes differ in who must log in.
     AuthDiffers,
     /// A node lacks changes that others have applied.
     CatchingUp,
-    /// A certificate has expired, expires soon, or was refused.
+    /// A certificate has expired, expires soon, or was rejected.
     Certificate,
     /// A node does not reach a quorum of the voters.
     CutOff,
@@ -63,7 +63,7 @@ pub enum FindingKind {
     /// An instance comes and goes.
     Flapping,
     /// Two nodes do not accept each other.
-    HandshakeRefused,
+    HandshakeRejected,
     /// A node does not report its health in a known form.
     HealthUnknown,
     /// A node could not start again with its key file.
@@ -74,7 +74,7 @@ pub enum FindingKind {
     LongName,
     /// The memory limit leaves too little room.
     MemoryLow,
-    /// A next step of the migration would be refused.
+    /// A next step of the migration would be rejected.
     MigrationBlocker,
     /// A node takes no part in the Raft group.
     NoGroup,
@@ -86,8 +86,8 @@ pub enum FindingKind {
     NodeDown,
     /// The heartbeats of a member do not arrive.
     NodeSilent,
-    /// A service has no callable instance.
-    NoneCallable,
+    /// A service has no available instance.
+    NoneAvailable,
     /// Clients subscribe to a service that does not exist.
     NotRegistered,
     /// Clients use a feature that Roster does not serve.
@@ -104,8 +104,8 @@ pub enum FindingKind {
     PushesIgnored,
     /// A node does not get its changes through Raft.
     ReadReplica,
-    /// Requests were refused, or would be.
-    Refused,
+    /// Requests were rejected, or would be.
+    Rejected,
     /// Clients listen to a config that was removed.
     RemovedConfigInUse,
     /// Tokens for other applications may be valid for Roster too.
@@ -390,12 +390,12 @@ pub struct LossIncident {
 pub enum Severity {
     /// Nothing is harmed, as when instances were deregistered that nobody calls.
     Info,
-    /// Something may fail later. In an incident, callable instances are left, or it is unknown
+    /// Something may fail later. In an incident, available instances are left, or it is unknown
     /// whether a deregistration hurts somebody.
     #[default]
     Warning,
-    /// Something does not work now. In an incident, a service has no callable instance left, and it
-    /// has callers or has crashed.
+    /// Something does not work now. In an incident, a service has no available instance left, and
+    /// it has callers or has crashed.
     Critical,
 }
 
@@ -445,7 +445,7 @@ pub struct AffectedService {
     pub lost_count: usize,
     /// The number of remaining instances.
     pub remaining_count: usize,
-    /// Whether no callable instance is left.
+    /// Whether no available instance is left.
     pub outage: bool,
     /// The time, in milliseconds since 1970.
     pub at: Millis,

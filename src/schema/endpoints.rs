@@ -309,9 +309,9 @@ pub static REVOKE_IDENTITY: Endpoint<RevokeIdentityRequest, ChangeResponse> =
 pub static RESTORE_IDENTITY: Endpoint<RestoreIdentityParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/access/revocations");
 
-/// Lists the requests that were refused lately.
-pub static LIST_REFUSALS: Endpoint<NoInput, RefusalList> =
-    Endpoint::get("/roster/v1/access/refusals");
+/// Lists the requests that were rejected lately.
+pub static LIST_REJECTIONS: Endpoint<NoInput, RejectionList> =
+    Endpoint::get("/roster/v1/access/rejections");
 
 /// Signs tokens with another key from now on.
 pub static CHANGE_TOKEN_KEY: Endpoint<TokenKeyRequest, ChangeResponse> =

@@ -66,7 +66,7 @@ pub enum ErrorCode {
     PathNotFound,
     /// The `path` has no operation with this `method`.
     MethodNotAllowed,
-    /// The login is missing, or the user or the password is wrong.
+    /// Credentials are missing, or the user or the password is wrong.
     NotLoggedIn,
     /// The token is invalid or was revoked.
     TokenInvalid,
@@ -74,10 +74,10 @@ pub enum ErrorCode {
     TokenExpired,
     /// Single sign-on is not configured.
     SingleSignOnOff,
-    /// The provider has refused a sign-in, its token is not for Roster, or the identity has no
+    /// The provider has rejected a sign-in, its token is not for Roster, or the identity has no
     /// role.
-    SingleSignOnRefused,
-    /// The `user` lacks a permission.
+    SingleSignOnRejected,
+    /// The `user` does not have a permission.
     PermissionDenied,
     /// A page of another site may have sent the request.
     CrossSiteRequest,
@@ -188,9 +188,9 @@ pub enum ErrorCode {
     MemberNotFound,
     /// The operation needs the flight recorder, which is off.
     RecorderOff,
-    /// Blockers refuse a step of a migration, or the change of a link.
+    /// Blockers reject a step of a migration, or the change of a link.
     Blocked,
-    /// Another registry cannot be reached, or refuses a request.
+    /// Another registry cannot be reached, or rejects a request.
     OriginFailed,
     /// The current state does not allow the change, and no other code fits.
     Conflict,

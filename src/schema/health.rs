@@ -117,7 +117,7 @@ pub enum HealthState {
     Suspect,
     /// It is about to stop.
     Stopping,
-    /// It refuses its persistent data, which is not that of the cluster.
+    /// It rejects its persistent data, which is not that of the cluster.
     Untrusted,
     /// Its store has failed. It does not vote until it is repaired and restarted.
     StoreFailed,
@@ -135,7 +135,8 @@ pub enum HealthState {
     NoLeader,
     /// It lacks changes that other members have applied.
     CatchingUp,
-    /// Its link with the leader is broken, or its store is behind. It may have changes only in memory.
+    /// Its link with the leader is broken, or its store is behind. It may have changes only in
+    /// memory.
     ReadReplica,
     /// Nothing is wrong with it.
     Healthy,

@@ -138,7 +138,7 @@ pub struct InstanceTotals {
     /// The enabled instances.
     pub enabled_count: usize,
     /// The instances that are healthy and enabled, and have a weight.
-    pub callable_count: usize,
+    pub ready_count: usize,
     /// The instances that the service has lost.
     pub lost_count: usize,
     /// How many instances receive traffic, and why the others do not.

@@ -4,7 +4,7 @@
 //!
 //! Follow a drain. [`endpoints::DRAIN_INSTANCE`] says that it takes a [`DrainRequest`], and returns
 //! a [`DrainResponse`]. `roster instance drain` calls that endpoint, and the route table in
-//! `roster-native-api` gives it a handler. Neither compiles with other types. If the node refuses,
+//! `roster-native-api` gives it a handler. Neither compiles with other types. If the node rejects,
 //! the command gets an [`ErrorResponse`], and reads its [`ErrorCode`].
 //!
 //! Start in `endpoints.rs`. `params.rs` has the queries, and the files named by topic have the
@@ -16,7 +16,7 @@
 //!
 //! The API only grows. A new member of a response needs `#[serde(default)]` or an `Option`, so that
 //! the commands still work with a node of the previous release. Leave a new member out of a request
-//! unless it is set, because an older node refuses it.
+//! unless it is set, because an older node rejects it.
 //!
 //! A few responses are records that other crates store or send between nodes, such as
 //! `OriginStatus`. These derive their schemas where they are defined.
@@ -46,7 +46,7 @@ pub use self::{
     instances::*, open_enum::*, origins::*, params::*, plans::*, query::*, services::*,
 };
 
-/// The name and the value of the header with which tools for people ask a node to refuse what is
+/// The name and the value of the header with which tools for people ask a node to reject what is
 /// probably a mistake.
 pub const STRICT_HANDLING: (&str, &str) = ("prefer", "handling=strict");
 

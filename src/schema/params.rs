@@ -42,7 +42,7 @@ queries! {
     struct ServiceSearchParams {
         namespace: QueryText = NAMESPACE;
         query: QueryText = WORDS;
-        failing: QueryFlag = param("failing", "false", "Only services that lack usable instances.");
+        failing: QueryFlag = param("failing", "false", "Only services without an available instance.");
         unhealthy: QueryFlag =
             param("unhealthy", "false", "Only services with unhealthy instances, which are named.");
         count_subscribers: QueryFlag =
@@ -101,7 +101,7 @@ queries! {
         service: ServiceReference = NAMESPACE, GROUP, SERVICE;
         clusters: QueryList =
             param("clusters", "DEFAULT", "Only these clusters, separated by commas.");
-        healthy_only: QueryFlag = param("healthyOnly", "false", "Leave out unhealthy instances.");
+        healthy_only: QueryFlag = param("healthyOnly", "false", "Omit unhealthy instances.");
         consistency: QueryText = param(
             CONSISTENCY,
             "strong",

@@ -84,12 +84,12 @@ impl ChangePlan {
         self.steps.iter().flat_map(|step| &step.changes)
     }
 
-    /// Whether a step, or a part of one, would be refused.
-    pub fn has_refusals(&self) -> bool {
-        self.steps.iter().any(|step| step.refusal.is_some())
+    /// Whether a step, or a part of one, would be rejected.
+    pub fn has_rejections(&self) -> bool {
+        self.steps.iter().any(|step| step.rejection.is_some())
             || self
                 .changes()
-                .any(|change| change.refusal_message.is_some())
+                .any(|change| change.rejection_message.is_some())
     }
 }
 
@@ -97,12 +97,12 @@ impl ChangePlan {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct StepPlan {
-    /// Send this as `expectedPlan` with the request. The request is then refused unless it does
+    /// Send this as `expectedPlan` with the request. The request is then rejected unless it does
     /// what is shown here. Null if nothing is shown, because the sender may not read what would
     /// change.
     pub fingerprint: Option<String>,
-    /// The error with which the request would be refused before its first change.
-    pub refusal: Option<ErrorResponse>,
+    /// The error with which the request would be rejected before its first change.
+    pub rejection: Option<ErrorResponse>,
     /// What would happen to each value.
     pub changes: Vec<PlannedChange>,
     /// For a draft: how it was combined with the changes since its `baseRevision`. For a forced
@@ -137,8 +137,8 @@ pub struct PlannedChange {
     pub name: String,
     /// What would happen.
     pub action: PlanAction,
-    /// Why the change would be refused, in English.
-    pub refusal_message: Option<String>,
+    /// Why the change would be rejected, in English.
+    pub rejection_message: Option<String>,
     /// Why the config would be skipped, such as a change since the request that is reverted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_message: Option<String>,
@@ -237,7 +237,7 @@ pub struct AccessImpact {
     pub grpc_clients: AffectedClients,
     /// The number of their instances that they could not register again.
     pub instance_count: u64,
-    /// The addresses whose requests over HTTP in the last minutes would now be refused.
+    /// The addresses whose requests over HTTP in the last minutes would now be rejected.
     pub http_clients: AffectedClients,
 }
 
@@ -249,9 +249,9 @@ pub struct ServiceImpact {
     #[serde(flatten)]
     pub service: ServiceName,
     /// The number of instances that clients can call now.
-    pub callable_before: usize,
+    pub available_before: usize,
     /// The same number afterwards.
-    pub callable_after: usize,
+    pub available_after: usize,
     /// Its subscribers. Null if they were not counted.
     pub affected_subscribers: Option<AffectedClients>,
 }
@@ -275,7 +275,7 @@ impl PlanWarning {
         "overwrites-used-config",
         "replaces-many-configs",
         "ends-connections",
-        "refuses-http-clients",
+        "rejects-http-clients",
         "clients-unknown",
         "unreadable",
         "revert-incomplete",

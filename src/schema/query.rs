@@ -1,7 +1,7 @@
 //! The typed values in the query of a request, and the macro that combines them into a struct.
 //!
 //! A value keeps its text until the handler asks for it. So a handler can check the permission
-//! first, and a sender who lacks it is refused for that, whatever else is wrong with the query.
+//! first, and a sender who lacks it is rejected for that, whatever else is wrong with the query.
 
 use std::{cmp::Reverse, fmt::Display, marker::PhantomData, ops::Deref, str::FromStr};
 

@@ -133,14 +133,14 @@ pub struct FoundService {
     #[serde(default)]
     pub not_checked_count: usize,
     /// The number of instances that are healthy and enabled, and have a weight.
-    pub callable_count: usize,
+    pub ready_count: usize,
     /// How many instances receive traffic, and why the others do not.
     #[serde(default)]
     pub availability: InstanceAvailability,
     /// The number of its subscribers on all nodes, if the search asked for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub subscriber_count: Option<usize>,
-    /// Whether it has lost all instances, or none of them is callable.
+    /// Whether it has lost all instances, or none of them is available.
     pub failing: bool,
     /// The number of instances that it has lost.
     pub lost_count: usize,
@@ -225,7 +225,7 @@ pub enum HealthCheckType {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct HealthCheckSettings {
-    /// What the check does. Members that belong to another type are refused.
+    /// What the check does. Members that belong to another type are rejected.
     #[serde(rename = "type")]
     pub kind: HealthCheckType,
     /// HTTP: the path of the request.

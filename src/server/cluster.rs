@@ -86,7 +86,7 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
             while states.len() > 0 {
                 let batch = states.by_ref().take(limits::JOURNAL_BATCH).collect();
                 let restored = runtime.handle(Input::Restore { at, states: batch });
-                debug_assert!(restored.is_ok(), "the node never refuses `Input::Restore`");
+                debug_assert!(restored.is_ok(), "the node never rejects `Input::Restore`");
             }
         }
         Err(error) => tracing::warn!(%error, "starting without the publications of the last run"),
@@ -97,7 +97,7 @@ pub(super) fn restore(runtime: &Runtime, data: &DataDir) {
 /// before that.
 pub(super) fn set_dialing(runtime: &Runtime, is_dialing: bool) {
     let told = runtime.handle(Input::Dialing(is_dialing));
-    debug_assert!(told.is_ok(), "the node never refuses `Input::Dialing`");
+    debug_assert!(told.is_ok(), "the node never rejects `Input::Dialing`");
 }
 
 /// Determines how this node finds its Raft group: the addresses to contact, and whether the node
@@ -185,12 +185,13 @@ impl OutputDelivery {
             Clients::Expel => {
                 tracing::warn!("this node is outside its cluster, so it closes all connections");
             }
-            Clients::PreferOthers if policy.doubts_empty_lists => tracing::warn!(
+            Clients::PreferOthers if policy.distrusts_empty_lists => tracing::warn!(
                 "this node does not reach a quorum of the voters, so it asks its clients to try \
                  other nodes; it serves those that return"
             ),
             _ => tracing::warn!(
-                "this node lacks persistent data that another node has, so it moves its clients"
+                "this node is missing persistent data that another node has, so it moves its \
+                 clients"
             ),
         }
         self.connections.config_watches().all_changed();

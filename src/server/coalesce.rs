@@ -1,4 +1,4 @@
-//! Collects what a connection writes in one turn, and gives it to the kernel at once.
+//! Collects what a connection writes in one time slice, and gives it to the kernel at once.
 //!
 //! HTTP/2 flushes after each longer frame: twice for a response with a list, and for each 16 KiB of
 //! a push. A write to a socket costs far more than a copy of these bytes.
@@ -24,11 +24,11 @@ pub(super) struct CoalescingStream<S>(Arc<Mutex<BufferedStream<S>>>);
 #[derive(Debug)]
 struct BufferedStream<S> {
     stream: S,
-    /// Has no memory between turns, unless the client reads slowly.
+    /// Has no memory between time slices, unless the client reads slowly.
     buffer: Vec<u8>,
     /// So many bytes of the buffer are written.
     written: usize,
-    /// How many more bytes may be read in this turn. None for no limit.
+    /// How many more bytes may be read in this time slice. None for no limit.
     read_limit: Option<usize>,
     /// The bytes that were read since [`CoalescingStream::take_received`].
     received: usize,
@@ -97,7 +97,7 @@ impl<S> Clone for CoalescingStream<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
     /// Reads no more than `limit_reads` allows. At the limit, returns `Pending` and wakes the task
-    /// at once, so that the connection asks for another turn.
+    /// at once, so that the connection asks for another time slice.
     fn poll_read(
         self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -114,7 +114,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for CoalescingStream<S> {
         let read = match read_limit {
             None => Pin::new(stream).poll_read(context, into),
             Some(0) => {
-                // This turn has read its share. Ask to be polled again, to go on in the next one.
+                // This time slice has read its share. Ask to be polled again, to go on in the next
+                // one.
                 context.waker().wake_by_ref();
                 Poll::Pending
             }
@@ -197,7 +198,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn the_writes_of_a_turn_leave_together() {
+    async fn the_writes_of_a_slice_leave_together() {
         let (near, mut far) = duplex(100);
         let (mut stream, mut read) = (CoalescingStream::new(near), [0; 100]);
         for part in [b"ab", b"cd"] {

@@ -11,7 +11,7 @@ use futures_util::FutureExt as _;
 use roster_platform::{process::thread_cpu_time, sockets::unread_bytes};
 use roster_runtime::{
     Clock, QuotaKey, Runtime,
-    admission::{Job, TrafficClass, TurnRequest},
+    admission::{Job, SliceRequest, TrafficClass},
     connection::Connection,
 };
 use tokio::{io::Interest, net::TcpStream, task::coop::unconstrained};
@@ -29,12 +29,12 @@ pub(super) struct ConnectionJob<'a, F> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum JobState {
-    /// The connection is polled freely, without turns.
+    /// The connection is polled freely, without time slices.
     Unrestricted,
-    /// The connection has to wait for its next turn.
-    BetweenTurns,
-    /// The connection has its turn, and may read a limited number of bytes.
-    InTurn,
+    /// The connection has to wait for its next time slice.
+    BetweenSlices,
+    /// The connection has its time slice, and may read a limited number of bytes.
+    InSlice,
     /// The client has given up waiting. Its requests are not read.
     Abandoned,
 }
@@ -76,22 +76,22 @@ fn quota_key_of(connection: &Connection) -> QuotaKey {
 }
 
 /// Runs an HTTP/2 request, and charges its connection for the work that it does outside the
-/// connection's turns.
+/// connection's time slices.
 ///
 /// A request that has to wait, for example for the rest of a large body, goes on in a task of its
 /// own. That task needs no permit, because it may hold locks for which others wait. Its caller pays
-/// with later turns instead.
-pub(super) async fn charge_after_turn<F: Future>(
+/// with later time slices instead.
+pub(super) async fn charge_after_slice<F: Future>(
     runtime: &Runtime,
     connection: &Connection,
     mut request: Pin<&mut F>,
 ) -> F::Output {
     let mut is_first_poll = true;
     poll_fn(|context| {
-        // The first poll is part of the connection's turn, which is charged as a whole.
-        let is_in_turn = is_first_poll;
+        // The first poll is part of the connection's time slice, which is charged as a whole.
+        let is_in_slice = is_first_poll;
         is_first_poll = false;
-        if is_in_turn || !runtime.admission().is_saturated() {
+        if is_in_slice || !runtime.admission().is_saturated() {
             return request.as_mut().poll(context);
         }
 
@@ -131,14 +131,14 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
         let served = match self.state {
             JobState::Abandoned => return Poll::Ready(()),
-            // The read limit bounds a turn. Tokio's own limit would move requests into tasks, where
-            // nobody is charged for them.
-            JobState::InTurn => unconstrained(self.serving.as_mut()).poll_unpin(context),
-            JobState::Unrestricted | JobState::BetweenTurns => self.serving.as_mut().poll(context),
+            // The read limit bounds a time slice. Tokio's own limit would move requests into tasks,
+            // where nobody is charged for them.
+            JobState::InSlice => unconstrained(self.serving.as_mut()).poll_unpin(context),
+            JobState::Unrestricted | JobState::BetweenSlices => self.serving.as_mut().poll(context),
         };
 
-        // A poll outside of a turn means that the node is no longer saturated.
-        if self.state == JobState::BetweenTurns {
+        // A poll outside of a time slice means that the node is no longer saturated.
+        if self.state == JobState::BetweenSlices {
             self.state = JobState::Unrestricted;
             self.connection.load().end_backlog();
         }
@@ -155,28 +155,28 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
         }
     }
 
-    /// Records that the connection waits for a turn. Its unread bytes and its recent CPU time
+    /// Records that the connection waits for a time slice. Its unread bytes and its recent CPU time
     /// decide its class and its place in the queue.
-    fn enqueue(&mut self) -> TurnRequest {
-        self.state = JobState::BetweenTurns;
+    fn enqueue(&mut self) -> SliceRequest {
+        self.state = JobState::BetweenSlices;
         let unread = self.unread_bytes();
         let quota_key = quota_key_of(self.connection);
         let mut load = self.connection.load();
         let now = self.clock.tick();
-        TurnRequest {
+        SliceRequest {
             class: load.enqueue(now, unread),
             quota_key,
             penalty: load.penalty(now, unread),
         }
     }
 
-    /// Limits how much this turn may read. Abandons the connection if the turn is late and the
-    /// client has already closed its side.
-    fn begin_turn(&mut self, class: TrafficClass) {
+    /// Limits how much this time slice may read. Abandons the connection if the time slice is late
+    /// and the client has already closed its side.
+    fn begin_slice(&mut self, class: TrafficClass) {
         let unread = self.unread_bytes();
         let mut load = self.connection.load();
         self.stream
-            .limit_reads(Some(load.begin_turn(self.clock.tick(), class, unread)));
+            .limit_reads(Some(load.begin_slice(self.clock.tick(), class, unread)));
         self.state = if load.is_late()
             && self
                 .stream
@@ -184,14 +184,15 @@ impl<F: Future> Job for ConnectionJob<'_, F> {
         {
             JobState::Abandoned
         } else {
-            JobState::InTurn
+            JobState::InSlice
         };
     }
 
-    /// Lifts the read limit of the turn, and charges the turn's CPU time to the connection.
-    fn end_turn(&mut self, cost: Duration) {
-        self.state = JobState::BetweenTurns;
+    /// Lifts the read limit of the time slice, and charges the time slice's CPU time to the
+    /// connection.
+    fn end_slice(&mut self, cost: Duration) {
+        self.state = JobState::BetweenSlices;
         self.stream.limit_reads(None);
-        self.connection.load().end_turn(self.clock.tick(), cost);
+        self.connection.load().end_slice(self.clock.tick(), cost);
     }
 }

@@ -19,13 +19,13 @@ impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for EagerEx
         // A spawned task is polled again, so the first poll needs no waker.
         let mut request = Box::pin(request);
         let mut context = Context::from_waker(Waker::noop());
-        // Each request uses up some of the connection's turn, so a busy connection cannot keep a
-        // thread.
-        let has_turn = coop::has_budget_remaining()
+        // Each request uses up some of the connection's time slice, so a busy connection cannot
+        // keep a thread.
+        let has_slice = coop::has_budget_remaining()
             && coop::poll_proceed(&mut context)
-                .map(|turn| turn.made_progress())
+                .map(|slice| slice.made_progress())
                 .is_ready();
-        if !has_turn || request.as_mut().poll(&mut context).is_pending() {
+        if !has_slice || request.as_mut().poll(&mut context).is_pending() {
             tokio::spawn(request);
         }
     }
@@ -47,7 +47,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_some_requests_run_in_one_turn_of_their_connection() {
+    async fn only_some_requests_run_in_one_slice_of_their_connection() {
         let (answers, mut answered) = mpsc::channel(1_000);
         for answers in std::iter::repeat_n(answers, 1_000) {
             EagerExecutor.execute(async move { answers.try_send(()).expect("there is room") });

@@ -87,7 +87,7 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
     let Some(transport) = app.connections.accept(peer, local) else {
         tracing::debug!(
             client = %peer,
-            "refused a connection: this address has its share of the limit for open files"
+            "rejected a connection: this address has reached its share of the open file limit"
         );
         return;
     };
@@ -110,7 +110,7 @@ async fn serve(app: Arc<App>, tls: Option<Arc<ClientTls>>, stream: TcpStream, pe
 }
 
 /// Does the TLS handshake under admission control, if the client asks for one. `None` if the client
-/// is refused, or has given up while it waited for its turn.
+/// is rejected, or has given up while it waited for its turn.
 async fn accept_tls(
     app: &App,
     tls: &Arc<ClientTls>,

@@ -208,7 +208,7 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 const JOURNAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Server {
-    /// Starts a node, and returns when its ports are open. It may still refuse clients then;
+    /// Starts a node, and returns when its ports are open. It may still reject clients then;
     /// [`Server::ready`] waits until it serves them.
     pub fn start(settings: &ServerSettings) -> BoxFuture<'_, Result<Self, StartError>> {
         Box::pin(Self::start_with_log(settings, None))
@@ -412,7 +412,7 @@ impl Server {
 
         // Take no new clients, and wait until the other nodes know that this node leaves.
         let leaving = runtime.handle(Input::Leave);
-        debug_assert!(leaving.is_ok(), "the node never refuses `Input::Leave`");
+        debug_assert!(leaving.is_ok(), "the node never rejects `Input::Leave`");
         if let Some(recorder) = &self.parts.recorder {
             recorder.note(vec![EventKind::Stopping]).await;
         }
@@ -477,7 +477,7 @@ fn create_runtime(
 
 fn set_quotas(runtime: &Runtime, settings: &ServerSettings) {
     let reply = runtime.handle(Input::Quotas(settings.quotas.clone()));
-    debug_assert!(reply.is_ok(), "the node never refuses `Input::Quotas`");
+    debug_assert!(reply.is_ok(), "the node never rejects `Input::Quotas`");
 }
 
 /// Creates the authorizer, with single sign-on if the settings name a provider.

@@ -66,7 +66,7 @@ const ADVICE: [(&[&str], &str); 11] = [
             "RNACOS_INIT_ADMIN_",
         ],
         "authentication is set with ROSTER_AUTH and ROSTER_ADMIN_PASSWORD, and \
-         ROSTER_ANONYMOUS_NAMESPACES admits applications without a login",
+         ROSTER_ANONYMOUS_NAMESPACES admits applications without credentials",
     ),
     (
         &[
@@ -78,7 +78,8 @@ const ADVICE: [(&[&str], &str); 11] = [
             "RNACOS_DATA_DIR",
             "RNACOS_CONFIG_DB_",
         ],
-        "all data is in ROSTER_DATA, which needs a volume; `roster migrate` copies that of Nacos",
+        "all data is in ROSTER_DATA, which needs a volume; `roster migrate` copies the data from \
+         Nacos",
     ),
     (&["FUNCTION_MODE"], "naming and configs are always served"),
     (
@@ -110,9 +111,7 @@ pub(super) fn check_environment(settings: &ServerSettings) -> anyhow::Result<()>
              `peers`), or those of a running cluster into ROSTER_JOIN. For a single node, remove \
              the variables that ask for a cluster"
         );
-        tracing::warn!(
-            "{variable} forms no cluster; check the members with `roster cluster status`"
-        );
+        tracing::warn!("{variable} forms no cluster; check the members with `roster status`");
     }
 
     for (name, _) in env::vars_os() {

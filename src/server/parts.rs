@@ -123,8 +123,8 @@ impl NodeParts {
         tasks.spawn_until(stop, "permission-changes", changes);
 
         let authorizer = self.authorizer.clone();
-        tasks.spawn_until(stop, "audit-refusals", async move {
-            authorizer.audit_refusals().await;
+        tasks.spawn_until(stop, "audit-rejections", async move {
+            authorizer.audit_rejections().await;
         });
 
         let authorizer = self.authorizer.clone();

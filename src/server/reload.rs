@@ -43,8 +43,9 @@ impl SettingsLoader {
         Ok((settings, filter))
     }
 
-    /// Fails if the key file that the settings name now cannot be read, or lacks `key`. Other mistakes
-    /// pass, because before an upgrade the settings may already be those of the next release.
+    /// Fails if the key file that the settings name now cannot be read, or lacks `key`. Other
+    /// mistakes pass, because before an upgrade the settings may already be those of the next
+    /// release.
     pub(super) fn check_key_file(&self, key: KeyId) -> anyhow::Result<()> {
         match self.flags.clone().load(self.file.as_deref()) {
             Ok(settings) => {
@@ -63,7 +64,7 @@ pub(super) enum ReloadState {
     Current,
     /// These settings, separated by commas, still have their values from the start.
     NeedsRestart(String),
-    /// The file was refused.
+    /// The file was rejected.
     Failed,
 }
 

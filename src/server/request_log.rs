@@ -30,7 +30,7 @@ pub(super) fn received() -> Option<Instant> {
     tracing::enabled!(Level::DEBUG).then(Instant::now)
 }
 
-/// Logs the outcome of a request. Only a refused gRPC call has its status in the headers.
+/// Logs the outcome of a request. Only a rejected gRPC call has its status in the headers.
 pub(super) fn answered(response: &Response<Body>, received: Instant) {
     let grpc_status = response.headers().get(Status::GRPC_STATUS);
     tracing::debug!(

@@ -41,7 +41,7 @@ use tower::{Layer, ServiceExt, service_fn as tower_fn};
 use tower_http::cors::CorsLayer;
 use tracing::Instrument;
 
-use super::connection_job::{ConnectionJob, charge_after_turn};
+use super::connection_job::{ConnectionJob, charge_after_slice};
 use crate::server::{
     coalesce::CoalescingStream, counted_body::CountedBody, executor::EagerExecutor, request_log,
     tls::ClientStream, unread_body::ReadToEnd,
@@ -270,9 +270,9 @@ impl App {
                 }
             });
             // Only HTTP/2 can move a request into a task of its own. Its CPU time there is not part
-            // of the connection's turn, so admission control must charge it separately.
+            // of the connection's time slice, so admission control must charge it separately.
             let response = if is_http2 {
-                charge_after_turn(self.connections.runtime(), connection, answer).await
+                charge_after_slice(self.connections.runtime(), connection, answer).await
             } else {
                 answer.await
             };
@@ -317,15 +317,15 @@ impl App {
         }
     }
 
-    /// Routes a request to the gRPC API or to the HTTP API. Refuses requests of Roster's own
+    /// Routes a request to the gRPC API or to the HTTP API. Rejects requests of Roster's own
     /// bridges that have looped back.
     async fn answer(
         self: &Arc<Self>,
         request: Request<Incoming>,
         shared: &Arc<ConnectionContext>,
     ) -> Response<Body> {
-        if let Some(refusal) = self.bridges.refuse_own_request(request.headers()) {
-            return refusal;
+        if let Some(rejection) = self.bridges.reject_own_request(request.headers()) {
+            return rejection;
         }
         if Grpc::is_grpc(&request) {
             return in_time(

@@ -24,9 +24,9 @@ pub struct ClusterSettings {
     pub suffrage: Suffrage,
     /// Main address of this node, as it is written in `peers` and as other nodes reach it.
     pub advertise: Option<HostPort>,
-    /// Name of the cluster. Nodes with another cluster name are refused.
+    /// Name of the cluster. Nodes with another cluster name are rejected.
     pub name: String,
-    /// The shared secret. Nodes that do not know it are refused.
+    /// The shared secret. Nodes that do not know it are rejected.
     pub secret: Option<SecretSetting>,
     /// The certificate of this node for other nodes, its key, and the CA of all nodes. Then the
     /// nodes use TLS.
@@ -67,10 +67,10 @@ impl ClusterSettings {
         }
     }
 
-    /// Fails if strangers could join: the listening address `host` is not loopback, and the secret is
-    /// short, or other nodes are configured and there is neither a secret nor a certificate. The
-    /// previous secret may be short, so that it can be replaced. An error names the setting, and says
-    /// what to do.
+    /// Fails if strangers could join: the listening address `host` is not loopback, and the secret
+    /// is short, or other nodes are configured and there is neither a secret nor a certificate. The
+    /// previous secret may be short, so that it can be replaced. An error names the setting, and
+    /// says what to do.
     pub(crate) fn check_protection(&self, host: IpAddr) -> Result<(), (&'static str, String)> {
         if host.is_loopback() {
             return Ok(());

@@ -86,7 +86,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_settings_are_refused_by_name() {
+    fn wrong_settings_are_rejected_by_name() {
         let ttl = |millis| RawDnsSettings {
             ttl: DurationSetting(Duration::from_millis(millis)),
             ..given()
@@ -109,7 +109,7 @@ mod tests {
             (ttl(1_500), "dns_ttl"),
             (ttl(86_401_000), "dns_ttl"),
         ] {
-            assert_eq!(wrong.check().expect_err("refused").0, setting);
+            assert_eq!(wrong.check().expect_err("rejected").0, setting);
         }
     }
 }

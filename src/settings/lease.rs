@@ -16,8 +16,8 @@ pub struct SdkLeaseSetting {
 /// A text is no [`SdkLeaseSetting`].
 #[derive(Debug, Error)]
 #[error(
-    "`{0}` is no lease; write SDK=TIME with java, go, python, rust, csharp or other, and at most \
-     {max}s",
+    "`{0}` is not a valid lease; write SDK=TIME with java, go, python, rust, csharp or other, and \
+     at most {max}s",
     max = LeaseSettings::MAX_MILLIS / 1_000
 )]
 pub struct SdkLeaseError(String);

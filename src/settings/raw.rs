@@ -52,7 +52,7 @@ use crate::{
     dns::RawDnsSettings,
     duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
     size_setting::{KIB, MIB, SizeSetting, StorageQuotaSetting},
-    sources::{SettingSources, refuse_if},
+    sources::{SettingSources, reject_if},
     tls::RawTlsFiles,
 };
 
@@ -66,7 +66,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// For limits of memory. With 0 everything would be refused.
+/// For limits of memory. With 0 everything would be rejected.
 const POSITIVE_SIZE: RangeInclusive<SizeSetting> = SizeSetting(1)..=SizeSetting(usize::MAX / 4);
 /// For the content of one config, whose limit can only be lowered.
 const CONFIG_SIZE: RangeInclusive<SizeSetting> = SizeSetting(1)..=SizeSetting(limits::CONFIG_BYTES);
@@ -157,7 +157,7 @@ settings! {
     advertise: OptionalSetting<HostPort> = OptionalSetting(None);
     /// HOST:PORT of members of a running cluster to join
     join: ListSetting<HostPort> = ListSetting::default();
-    /// Directory with files from `roster cert create`; turns on TLS
+    /// Directory with files from `roster cert create`; enables TLS
     certificates: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Authorization: off, observe or on [default: on, but off on loopback]
     #[arg(hide_possible_values = true)]
@@ -169,34 +169,34 @@ settings! {
     /// Password of the first admin, `nacos`, of a new cluster; use ROSTER_ADMIN_PASSWORD or the
     /// file [default: a random one]
     admin_password: OptionalSetting<SecretSetting> = OptionalSetting(None);
-    /// Namespaces in which applications may register, discover and read configs without a login,
-    /// separated by commas [default: none]
+    /// Namespaces in which applications may register, discover and read configs without
+    /// credentials, separated by commas [default: none]
     anonymous_namespaces: ListSetting<CompactString> = ListSetting::default();
     /// Shared secret of the cluster nodes; use ROSTER_PEER_SECRET or the file, because other users
     /// of this machine can see flags
     peer_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
-    /// File from `roster encryption add-key`; turns on the encryption of stored data and backups
+    /// File from `roster encryption add-key`; enables encryption of stored data and backups
     /// [default: none]
     encryption_key_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Accept clients with TLS: off, both (with and without), or only [default: both if there is a
     /// certificate, otherwise off]
     tls: OptionalSetting<TlsMode> = OptionalSetting(None);
-    /// PEM file with the certificate of this node and those of its issuers; turns on TLS for
+    /// PEM file with this node's certificate chain; enables TLS for
     /// clients [default: none]
     tls_certificate_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the private key of the certificate [default: none]
     tls_key_file: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// PEM file with the CAs for certificates of clients; a client may have none, but not one of
-    /// another CA [default: none]
+    /// PEM file with the CAs for certificates of clients; clients without a certificate are still
+    /// accepted [default: none]
     tls_client_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// Refuse clients without a certificate; the Rust SDK cannot have one [default: false]
+    /// Reject clients without a certificate; the Rust SDK cannot have one [default: false]
     tls_client_certificate_required: bool = false;
-    /// PEM file with the certificate of this node for other nodes; turns on TLS between nodes, with
+    /// PEM file with the certificate of this node for other nodes; enables TLS between nodes, with
     /// certificates for both sides [default: none]
     peer_certificate_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the private key of peer_certificate_file [default: none]
     peer_key_file: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// PEM file with the CA of all nodes; nodes without a certificate of this CA are refused
+    /// PEM file with the CA of all nodes; nodes without a certificate of this CA are rejected
     /// [default: none]
     peer_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// While the secret changes: also accept nodes with this one; use ROSTER_PEER_PREVIOUS_SECRET
@@ -207,7 +207,7 @@ settings! {
     peer_tls_optional: bool = false;
 
     [Some("Single sign-on")]
-    /// URL of an OpenID Connect provider, exactly as its tokens name it; turns on single sign-on
+    /// URL of an OpenID Connect provider, exactly as its tokens name it; enables single sign-on
     /// [default: none]
     oidc_issuer: OptionalSetting<SecureUrl> = OptionalSetting(None);
     /// Client id of Roster at the provider [default: roster]
@@ -215,21 +215,20 @@ settings! {
     /// Client secret; use ROSTER_OIDC_CLIENT_SECRET or the file [default: none, for a public
     /// client]
     oidc_client_secret: OptionalSetting<SecretSetting> = OptionalSetting(None);
-    /// URL at which browsers reach the console, such as that of a proxy; the console needs it for
-    /// single sign-on [default: none]
+    /// URL at which browsers reach the console, for example through a proxy; the console needs it
+    /// for single sign-on [default: none]
     oidc_console_url: OptionalSetting<SecureUrl> = OptionalSetting(None);
     /// Which value of the roles claim gives which role, such as platform=ROLE_ADMIN,shop-team=shop
     /// [default: none]
     oidc_roles: ListSetting<RoleMapping> = ListSetting::default();
-    /// Claim with the groups of a person or a program; a dot leads into an object [default: groups]
+    /// Claim with the groups of a user or application; dots select nested fields [default: groups]
     oidc_roles_claim: String = "groups".to_owned();
     /// Scopes that a sign-in asks for besides openid, separated by commas [default: none]
     oidc_scopes: ListSetting<String> = ListSetting::default();
-    /// Audiences that the tokens of programs may have, separated by commas [default:
+    /// Audiences that application tokens may have, separated by commas [default:
     /// oidc_client_id]
     oidc_audiences: ListSetting<String> = ListSetting::default();
-    /// PEM file with the CA of the provider's certificate [default: the CAs that this machine
-    /// trusts]
+    /// PEM file with the CA of the provider's certificate [default: the system CAs]
     oidc_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
 
     [Some("Cluster")]
@@ -243,7 +242,7 @@ settings! {
     /// Join without a key file although the members encrypt their data [default: false]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     join_unencrypted: bool = false;
-    /// Name of the cluster; nodes with another cluster name are refused [default: roster]
+    /// Name of the cluster; nodes with another cluster name are rejected [default: roster]
     cluster_name: String = "roster".to_owned();
     /// Report a node as skewed when its clock differs by more than this [default: 1m]
     max_clock_skew: DurationSetting = DurationSetting(Duration::from_secs(60)), POSITIVE;
@@ -305,7 +304,7 @@ settings! {
     /// Memory for what clients keep open: requests, responses, streams, and connections other than
     /// those of SDKs with permissions [default: 512MiB]
     max_inflight_bytes: SizeSetting = SizeSetting(512 * MIB), POSITIVE_SIZE;
-    /// Limit for the instances and subscriptions of one gRPC client; more are refused [default:
+    /// Limit for the instances and subscriptions of one gRPC client; more are rejected [default:
     /// 64MiB]
     max_client_bytes: SizeSetting = SizeSetting(64 * MIB), POSITIVE_SIZE;
     /// Limit for the metadata of one instance, as UTF-8 (keys and values); Nacos allows 1024
@@ -345,7 +344,7 @@ settings! {
     trusted_proxies: ListSetting<ipnet::IpNet> = ListSetting::default();
 
     [Some("DNS")]
-    /// Port for DNS, over UDP and TCP, such as 8853; 0 turns DNS off [default: 0]
+    /// Port for DNS, over UDP and TCP, such as 8853; 0 disables DNS [default: 0]
     dns_port: u16 = 0;
     /// Namespaces that DNS serves to everybody, separated by commas; names without a namespace use
     /// the first [default: public]
@@ -405,7 +404,7 @@ settings! {
     /// Disconnect a client when more pushes than this wait for it; one list has at most 10 MiB
     /// [default: 64MiB]
     unstable_push_connection_bytes: SizeSetting = SizeSetting(64 * MIB), POSITIVE_SIZE;
-    /// Limit for requests and responses in progress on one connection; more are refused [default:
+    /// Limit for requests and responses in progress on one connection; more are rejected [default:
     /// 64MiB]
     unstable_request_connection_bytes: SizeSetting = SizeSetting(64 * MIB), POSITIVE_SIZE;
 }
@@ -474,18 +473,18 @@ impl CompleteSettings {
     /// Checks the rules beyond the range of each value, mostly those between settings. An error
     /// names the first wrong setting and its problem.
     fn check_relations(&self) -> Result<(), (&'static str, String)> {
-        refuse_if(
+        reject_if(
             self.port > u16::MAX - PEER_OFFSET,
             "port",
             "must be at most 64534, because the node also uses port + 1000 and port + 1001",
         )?;
 
-        refuse_if(
+        reject_if(
             self.unstable_push_retry_max.0 < self.unstable_push_retry.0,
             "unstable_push_retry_max",
             "must not be below unstable_push_retry",
         )?;
-        refuse_if(
+        reject_if(
             self.http_timeout.0 <= self.write_timeout.0,
             "http_timeout",
             "must be longer than write_timeout; otherwise a request times out before its write \
@@ -495,14 +494,14 @@ impl CompleteSettings {
         let leases = self.leases();
         // Each SDK has its own leases. Capping changes them only if one of them is too long.
         let exceeds_node_down_lease = leases.reconnect.at_most(&leases.node) != leases.reconnect;
-        refuse_if(
+        reject_if(
             exceeds_node_down_lease,
             "reconnect_lease",
             "must not be longer than node_down_lease of the same SDK",
         )?;
 
         let origins = &self.cors_origins.0;
-        refuse_if(
+        reject_if(
             origins.len() > 1 && origins.iter().any(WebOrigin::is_any),
             "cors_origins",
             "contains * and other origins; * alone allows all",
@@ -516,24 +515,24 @@ impl CompleteSettings {
     fn check_cluster(&self) -> Result<(), (&'static str, String)> {
         check_addresses(&self.peers.0).map_err(|problem| ("peers", problem))?;
         check_addresses(self.advertise.0.as_slice()).map_err(|problem| ("advertise", problem))?;
-        refuse_if(
+        reject_if(
             self.port == 0 && !self.peers.0.is_empty(),
             "port",
             "must be the port of this node's entry in peers, not 0",
         )?;
-        refuse_if(
+        reject_if(
             self.cluster_name.trim().is_empty(),
             "cluster_name",
             "must not be empty",
         )?;
 
         let heartbeat = self.unstable_peer_heartbeat;
-        refuse_if(
+        reject_if(
             self.peer_suspect_timeout <= heartbeat,
             "peer_suspect_timeout",
             &format!("must be longer than the interval between heartbeats, {heartbeat}"),
         )?;
-        refuse_if(
+        reject_if(
             self.raft_election_timeout.0 < self.raft_heartbeat_interval.0 * 3,
             "raft_election_timeout",
             "must be at least three times raft_heartbeat_interval; otherwise one late heartbeat \
@@ -548,19 +547,19 @@ impl CompleteSettings {
         check_addresses(&self.join.0).map_err(|problem| ("join", problem))?;
 
         let joins = !self.join.0.is_empty();
-        refuse_if(
+        reject_if(
             joins && !self.peers.0.is_empty(),
             "join",
             "cannot be combined with peers: peers creates a new cluster, join adds this node to a \
              running one",
         )?;
-        refuse_if(
+        reject_if(
             self.non_voter && !joins,
             "non_voter",
             "needs join: a non-voter joins a running cluster. To take the vote from a member, use \
              `roster cluster demote`",
         )?;
-        refuse_if(
+        reject_if(
             joins && self.port == 0,
             "port",
             "must not be 0 with join, because the other nodes need to know the port",
@@ -654,8 +653,8 @@ impl CompleteSettings {
         })
     }
 
-    /// What applications may do without a login. `None` if they need one everywhere. An error names
-    /// the setting and its problem.
+    /// What applications may do without credentials. `None` if they need one everywhere. An error
+    /// names the setting and its problem.
     fn anonymous(&self) -> Result<Option<AnonymousAccess>, (&'static str, String)> {
         const NAME: &str = "anonymous_namespaces";
         let namespaces = &self.anonymous_namespaces.0;
@@ -663,13 +662,13 @@ impl CompleteSettings {
             return Ok(None);
         }
 
-        refuse_if(
+        reject_if(
             self.auth() == AuthMode::Off,
             NAME,
             "has no effect while auth is off, because everything is open then; set auth to on",
         )?;
         for namespace in namespaces {
-            refuse_if(
+            reject_if(
                 namespace.trim().is_empty() || namespace.contains('*'),
                 NAME,
                 "must name each namespace by its id, such as public",
@@ -688,16 +687,16 @@ impl CompleteSettings {
     fn oidc(&self) -> Result<Option<OidcSettings>, (&'static str, String)> {
         let Some(issuer) = self.oidc_issuer.0.clone() else {
             let has_roles = !self.oidc_roles.0.is_empty();
-            refuse_if(has_roles, "oidc_roles", "needs oidc_issuer")?;
+            reject_if(has_roles, "oidc_roles", "needs oidc_issuer")?;
             return Ok(None);
         };
 
-        refuse_if(
+        reject_if(
             self.auth() == AuthMode::Off,
             "oidc_issuer",
             "has no effect while auth is off; set auth to on",
         )?;
-        refuse_if(
+        reject_if(
             self.oidc_roles.0.is_empty(),
             "oidc_issuer",
             "needs oidc_roles, because nobody can sign in without a role",

@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unclear_or_overflowing_size_is_refused() {
+    fn an_unclear_or_overflowing_size_is_rejected() {
         let too_large = format!("{}KiB", usize::MAX);
         for text in ["", "MiB", "-1", "1.5MiB", "5M", "5s", "五", &too_large] {
             assert!(text.parse::<SizeSetting>().is_err(), "{text}");

@@ -52,7 +52,7 @@ impl SettingsError {
 }
 
 /// Fails with the name of the setting and its problem if `wrong` is true.
-pub(crate) fn refuse_if(
+pub(crate) fn reject_if(
     wrong: bool,
     setting: &'static str,
     problem: &str,
@@ -90,7 +90,7 @@ impl GivenValue {
 
 /// Converts the text of an environment variable to the type of its setting.
 fn parse_variable<T: DeserializeOwned>(text: String) -> Result<T, toml::de::Error> {
-    // Rust reads integers first, because TOML refuses those with leading zeros.
+    // Rust reads integers first, because TOML rejects those with leading zeros.
     let as_toml = match text.parse::<i64>() {
         Ok(integer) => Ok(Value::Integer(integer)),
         Err(_) => text.parse::<Value>(),
@@ -148,15 +148,15 @@ impl SettingSources {
     /// Adds the values of a TOML settings file. Fails if it cannot be read or parsed; names and
     /// types are checked later.
     pub(crate) fn add_file(&mut self, path: &Path) -> Result<(), SettingsError> {
-        let refused = |problem: &dyn Display| {
+        let rejected = |problem: &dyn Display| {
             error("config", &format!("the file {}", path.display()), problem)
         };
         let bytes = fs::read(path).map_err(|fault| SettingsError {
             is_file_unavailable: true,
-            ..refused(&fault)
+            ..rejected(&fault)
         })?;
-        let text = String::from_utf8(bytes).map_err(|fault| refused(&fault))?;
-        let table: Table = text.parse().map_err(|fault| refused(&fault))?;
+        let text = String::from_utf8(bytes).map_err(|fault| rejected(&fault))?;
+        let table: Table = text.parse().map_err(|fault| rejected(&fault))?;
         let origin = |value| {
             (
                 Some(GivenValue::Typed(value)),

@@ -1,4 +1,4 @@
-//! Settings are read, checked and refused.
+//! Settings are read, checked and rejected.
 
 use roster_engine::node;
 
@@ -66,10 +66,10 @@ fn cluster_settings_are_read_from_flags_and_file() {
     assert_eq!((cluster.name.as_str(), cluster.secret), ("roster", None));
 }
 
-/// Asserts that a file is refused, and that the message names the problem and the setting in the
+/// Asserts that a file is rejected, and that the message names the problem and the setting in the
 /// first line of the file. Returns the message.
 #[track_caller]
-fn assert_refused(file: &str, problem: &str) -> String {
+fn assert_rejected(file: &str, problem: &str) -> String {
     let (name, _) = file.split_once(" = ").expect("a setting");
     let error = loaded(RawSettings::default(), file).expect_err(file);
 
@@ -81,23 +81,23 @@ fn assert_refused(file: &str, problem: &str) -> String {
 }
 
 #[test]
-fn a_wrong_address_is_refused() {
-    assert_refused("peers = 'n1'", "`n1` is no host:port");
-    assert_refused("peers = ['n1:8848', 5]", "expected a string");
-    assert_refused("peers = 'n1:0'", "`n1:0` is no host:port");
-    assert_refused("peers = 'n1:64535'", "at most 64534");
-    assert_refused("peers = 'n1:1,N1:1'", "n1:1 is listed twice");
+fn a_wrong_address_is_rejected() {
+    assert_rejected("peers = 'n1'", "`n1` is not a host:port");
+    assert_rejected("peers = ['n1:8848', 5]", "expected a string");
+    assert_rejected("peers = 'n1:0'", "`n1:0` is not a host:port");
+    assert_rejected("peers = 'n1:64535'", "at most 64534");
+    assert_rejected("peers = 'n1:1,N1:1'", "n1:1 is listed twice");
 
-    assert_refused("advertise = 'n1:65535'", "at most 64534");
-    assert_refused("port = 0\npeers = 'n1:1'", "not 0");
+    assert_rejected("advertise = 'n1:65535'", "at most 64534");
+    assert_rejected("port = 0\npeers = 'n1:1'", "not 0");
 }
 
 #[test]
-fn incomplete_credentials_of_a_node_are_refused() {
-    assert_refused("cluster_name = ' '", "must not be empty");
-    assert_refused("peer_secret = ''", "must not be empty");
-    assert_refused("peer_previous_secret = 'old'", "the new peer_secret");
-    assert_refused("peer_tls_optional = true", "needs certificates");
+fn incomplete_credentials_of_a_node_are_rejected() {
+    assert_rejected("cluster_name = ' '", "must not be empty");
+    assert_rejected("peer_secret = ''", "must not be empty");
+    assert_rejected("peer_previous_secret = 'old'", "the new peer_secret");
+    assert_rejected("peer_tls_optional = true", "needs certificates");
 }
 
 #[test]
@@ -105,35 +105,38 @@ fn no_namespace_is_open_unless_it_is_named() {
     let settings = loaded(RawSettings::default(), "auth = 'on'").expect("legal");
     assert!(settings.anonymous.is_none());
 
-    assert_refused("anonymous_namespaces = 'dev'", "while auth is off");
-    assert_refused("anonymous_namespaces = '*'\nauth = 'on'", "by its id");
-    assert_refused("anonymous_namespaces = ['']\nauth = 'on'", "by its id");
-    assert_refused("anonymous_namespaces = 'a:b'\nauth = 'on'", "namespace");
+    assert_rejected("anonymous_namespaces = 'dev'", "while auth is off");
+    assert_rejected("anonymous_namespaces = '*'\nauth = 'on'", "by its id");
+    assert_rejected("anonymous_namespaces = ['']\nauth = 'on'", "by its id");
+    assert_rejected("anonymous_namespaces = 'a:b'\nauth = 'on'", "namespace");
 }
 
 #[test]
-fn a_secret_without_quotes_is_refused_and_not_printed() {
-    let message = assert_refused("peer_secret = 4711", "double quotes");
+fn a_secret_without_quotes_is_rejected_and_not_printed() {
+    let message = assert_rejected("peer_secret = 4711", "double quotes");
 
     assert!(!message.contains("4711"), "{message}");
 }
 
 #[test]
-fn wrong_settings_of_failure_detection_are_refused() {
-    assert_refused(
+fn wrong_settings_of_failure_detection_are_rejected() {
+    assert_rejected(
         "peer_suspect_timeout = '500ms'",
         "must be longer than the interval between heartbeats, 500ms",
     );
-    assert_refused("unstable_peer_heartbeat = '0s'", "at least 1ms");
+    assert_rejected("unstable_peer_heartbeat = '0s'", "at least 1ms");
 
-    assert_refused("node_down_lease = 'kotlin=5s'", "`kotlin=5s` is no lease");
-    assert_refused("node_down_lease = 'java=5m'", "at most 240s");
-    assert_refused(
+    assert_rejected(
+        "node_down_lease = 'kotlin=5s'",
+        "`kotlin=5s` is not a valid lease",
+    );
+    assert_rejected("node_down_lease = 'java=5m'", "at most 240s");
+    assert_rejected(
         "reconnect_lease = 'go=1m'",
         "not be longer than node_down_lease",
     );
 
-    assert_refused(
+    assert_rejected(
         "unstable_snapshot_entries = 1000000001",
         "at most 1000000000",
     );
@@ -152,14 +155,20 @@ fn sizes_may_have_a_unit() {
 }
 
 #[test]
-fn a_wrong_size_is_refused() {
-    assert_refused("max_config_bytes = '2MiB'", "at least 1B and at most 1MiB");
-    assert_refused("max_client_bytes = '64M'", "`64M` is not a size");
-    assert_refused("max_client_bytes = -1", "`-1` is not a size");
-    assert_refused("max_client_bytes = 1.5", "whole number of bytes");
+fn a_wrong_size_is_rejected() {
+    assert_rejected("max_config_bytes = '2MiB'", "at least 1B and at most 1MiB");
+    assert_rejected("max_client_bytes = '64M'", "`64M` is not a size");
+    assert_rejected("max_client_bytes = -1", "`-1` is not a size");
+    assert_rejected("max_client_bytes = 1.5", "whole number of bytes");
 
-    assert_refused("storage_quota = 'shop=5s'", "`shop=5s` is no quota");
-    assert_refused("instance_quota = 'shop=5KiB'", "`shop=5KiB` is no quota");
+    assert_rejected(
+        "storage_quota = 'shop=5s'",
+        "`shop=5s` is not a valid quota",
+    );
+    assert_rejected(
+        "instance_quota = 'shop=5KiB'",
+        "`shop=5KiB` is not a valid quota",
+    );
 }
 
 #[test]
@@ -171,13 +180,13 @@ fn a_long_push_window_needs_no_unstable_setting() {
 }
 
 #[test]
-fn a_wrong_context_path_or_cors_origin_is_refused() {
-    assert_refused("context_path = '/a b'", "`/a b` is not a valid path");
-    assert_refused("context_path = '/metrics'", "always serves other pages");
+fn a_wrong_context_path_or_cors_origin_is_rejected() {
+    assert_rejected("context_path = '/a b'", "`/a b` is not a valid path");
+    assert_rejected("context_path = '/metrics'", "always serves other pages");
 
-    assert_refused(
+    assert_rejected(
         "cors_origins = 'ops.example.com'",
         "`ops.example.com` is not an origin",
     );
-    assert_refused("cors_origins = ['*', 'http://a']", "* alone allows all");
+    assert_rejected("cors_origins = ['*', 'http://a']", "* alone allows all");
 }

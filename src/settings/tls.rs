@@ -5,7 +5,7 @@ use std::{path::PathBuf, str::FromStr};
 use roster_net::tls::TlsFiles;
 use thiserror::Error;
 
-use crate::sources::refuse_if;
+use crate::sources::reject_if;
 
 /// TLS on the ports for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -94,12 +94,12 @@ fn check_client_certificates(
     files: &RawTlsFiles,
     mode: Option<TlsMode>,
 ) -> Result<(), (&'static str, String)> {
-    refuse_if(
+    reject_if(
         files.client_ca.is_none(),
         "tls_client_certificate_required",
         "needs tls_client_ca_file, the CAs for certificates of clients",
     )?;
-    refuse_if(
+    reject_if(
         mode != Some(TlsMode::Only),
         "tls_client_certificate_required",
         "needs tls = \"only\"; otherwise clients without TLS are accepted, and they have \
@@ -114,23 +114,23 @@ fn check_complete(
 ) -> Result<(), (&'static str, String)> {
     let has_certificate = files.certificate.is_some();
     let has_key = files.key.is_some();
-    refuse_if(
+    reject_if(
         has_certificate && !has_key,
         "tls_certificate_file",
         "needs tls_key_file, the file with its private key",
     )?;
-    refuse_if(
+    reject_if(
         has_key && !has_certificate,
         "tls_key_file",
         "needs tls_certificate_file, the file with the certificate",
     )?;
 
-    refuse_if(
+    reject_if(
         files.client_ca.is_some() && !has_certificate,
         "tls_client_ca_file",
         "needs tls_certificate_file and tls_key_file, because it is for TLS",
     )?;
-    refuse_if(
+    reject_if(
         matches!(mode, Some(TlsMode::Both | TlsMode::Only)) && !has_certificate,
         "tls",
         "needs tls_certificate_file and tls_key_file; `roster cert create` creates both files",
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_protect_nothing_are_refused() {
+    fn settings_that_protect_nothing_are_rejected() {
         assert_eq!(
             new("certificate", None, Optional),
             Err("tls_certificate_file")

@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_beat_of_nobody_is_refused() {
+    fn a_beat_of_nobody_is_rejected() {
         for body in [
             r#"{"ip":"#,
             r#"{"port":1}"#,

@@ -179,7 +179,7 @@ impl ConfigForm {
 }
 
 impl AdditionForm {
-    /// Builds the config that a request publishes, with its attributes and its audience. Refuses
+    /// Builds the config that a request publishes, with its attributes and its audience. Rejects
     /// `grayName`, which is not supported.
     fn into_config(self, key: ConfigKey, content: &str) -> Result<Config, RequestError> {
         if !self.gray_name.is_empty() {
@@ -262,8 +262,8 @@ pub struct EncodedContent {
     pub is_counted: bool,
 }
 
-/// The response to a config query, or the error "config data not exist" for `None`. `encode` returns
-/// the content as [`ContentForm::Json`].
+/// The response to a config query, or the error "config data not exist" for `None`. `encode`
+/// returns the content as [`ContentForm::Json`].
 pub fn config(
     config: Option<&Config>,
     encode: impl FnOnce(&Config) -> EncodedContent,
@@ -392,7 +392,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_lost_is_refused() {
+    fn what_would_be_lost_is_rejected() {
         let publish = |more: &str| {
             read(
                 RequestType::ConfigPublish,
@@ -414,8 +414,8 @@ mod tests {
             (r#""content":" \n""#, 400),
             (r#""tenant":"a b","content":"x""#, 400),
         ] {
-            let refusal = publish(more).expect_err("refused");
-            assert_eq!((refusal.result, refusal.code), (500, code), "{more}");
+            let rejection = publish(more).expect_err("rejected");
+            assert_eq!((rejection.result, rejection.code), (500, code), "{more}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! How a refused request is answered.
+//! How a rejected request is answered.
 
 use std::borrow::Cow;
 
@@ -6,7 +6,7 @@ use serde::Serialize;
 
 use crate::Body;
 
-/// Which response class carries the refusal.
+/// Which response class carries the rejection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ResponseShape {
     /// `ErrorResponse`: SDKs retry, and reconnect when the code is 301.
@@ -15,7 +15,7 @@ pub enum ResponseShape {
     Typed,
 }
 
-/// A refused request: which class answers, the two codes, and the text a person reads.
+/// A rejected request: which class answers, the two codes, and the text a person reads.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestError {
     /// The class that carries it.
@@ -71,7 +71,7 @@ impl RequestError {
         }
     }
 
-    /// A refusal in the request's own response class, with `resultCode` 500 and `code` as
+    /// A rejection in the request's own response class, with `resultCode` 500 and `code` as
     /// `errorCode`. SDKs hand it to their caller instead of retrying.
     pub fn for_caller(code: i32, message: impl Into<Cow<'static, str>>) -> Self {
         Self {
@@ -82,7 +82,7 @@ impl RequestError {
         }
     }
 
-    /// The refusal, with code 400, of a parameter that fails validation.
+    /// The rejection, with code 400, of a parameter that fails validation.
     pub(crate) fn param(fault: impl std::fmt::Display) -> Self {
         Self::for_caller(400, format!("Param check invalid:{fault}"))
     }
@@ -100,44 +100,44 @@ impl RequestError {
         )
     }
 
-    /// The refusal as the JSON of a response: its two codes, its message, and `success: false`.
-    /// Refusals of service lists and configs need the extra fields of `list_body` and
+    /// The rejection as the JSON of a response: its two codes, its message, and `success: false`.
+    /// Rejections of service lists and configs need the extra fields of `list_body` and
     /// `config_body`.
     pub fn body(&self) -> Body {
         super::response::json(&self.error_body())
     }
 
-    /// The refusal as the JSON of a config response. Adds `lastModified` and `beta`, without which
-    /// the Rust SDK cannot read it.
+    /// The rejection as the JSON of a config response. Adds `lastModified` and `beta`, without
+    /// which the Rust SDK cannot read it.
     pub fn config_body(&self) -> Body {
         #[derive(Serialize)]
         struct ConfigBody<'a> {
             #[serde(flatten)]
-            refusal: ErrorBody<'a>,
+            rejection: ErrorBody<'a>,
             #[serde(rename = "lastModified")]
             last_modified: u64,
             beta: bool,
         }
         super::response::json(&ConfigBody {
-            refusal: self.error_body(),
+            rejection: self.error_body(),
             last_modified: 0,
             beta: false,
         })
     }
 
-    /// The refusal as the JSON of a service list response. Adds `count` and `serviceNames`, without
-    /// which the Python and Rust SDKs cannot read it.
+    /// The rejection as the JSON of a service list response. Adds `count` and `serviceNames`,
+    /// without which the Python and Rust SDKs cannot read it.
     pub fn list_body(&self) -> Body {
         #[derive(Serialize)]
         struct ListBody<'a> {
             #[serde(flatten)]
-            refusal: ErrorBody<'a>,
+            rejection: ErrorBody<'a>,
             count: u32,
             #[serde(rename = "serviceNames")]
             names: [&'a str; 0],
         }
         super::response::json(&ListBody {
-            refusal: self.error_body(),
+            rejection: self.error_body(),
             count: 0,
             names: [],
         })

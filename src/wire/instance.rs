@@ -125,7 +125,7 @@ impl InstanceForm {
     }
 
     /// Converts the form to an instance, and also replaces a cluster of only white space by the
-    /// default. For requests that, unlike a single registration, do not refuse such a cluster.
+    /// default. For requests that, unlike a single registration, do not reject such a cluster.
     pub(super) fn into_lenient_instance(
         self,
         service: &ServiceKey,

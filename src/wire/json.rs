@@ -303,7 +303,7 @@ mod tests {
         read(text.as_bytes()).expect("reads")
     }
 
-    fn refused(text: &str) -> bool {
+    fn rejected(text: &str) -> bool {
         read::<Sample>(text.as_bytes()).is_err()
     }
 
@@ -350,7 +350,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_convert_is_refused() {
+    fn what_does_not_convert_is_rejected() {
         for text in [
             r#"{"port":"x"}"#,
             r#"{"port":3000000000}"#,
@@ -366,7 +366,7 @@ mod tests {
             "7",
             "{\"ip\":\"\u{0}",
         ] {
-            assert!(refused(text), "{text}");
+            assert!(rejected(text), "{text}");
         }
         assert!(
             read::<Sample>(b"{\"ip\":\"\xff\"}").is_err(),
@@ -377,6 +377,6 @@ mod tests {
     #[test]
     fn garbage_after_the_object_and_deep_nesting() {
         assert!(sample("{} x").is_some());
-        assert!(refused(&format!("{{\"unknown\":{}", "[".repeat(100_000))));
+        assert!(rejected(&format!("{{\"unknown\":{}", "[".repeat(100_000))));
     }
 }

@@ -12,7 +12,7 @@
 //! Start in `request.rs`.
 //!
 //! - Nacos gRPC payloads: `request.rs`, `response.rs`, `push.rs`, `config.rs`, `fuzzy_watch.rs`,
-//!   `ai.rs`, and `error.rs` for refusals.
+//!   `ai.rs`, and `error.rs` for rejections.
 //! - `service_info.rs` encodes instance lists, and `udp.rs` wraps them for UDP push. `json.rs` has
 //!   Jackson's coercions, and `json_size.rs` tells what parsing will cost.
 //! - `envelope.rs` frames gRPC messages, and `gzip.rs` compresses the lists in them.

@@ -83,7 +83,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn any_byte_after_a_value_is_refused() {
+    fn any_byte_after_a_value_is_rejected() {
         assert_eq!(decode(&[7]), Ok(7_u64));
         for extra in 0..=u8::MAX {
             assert!(decode::<u64>(&[7, extra]).is_err(), "{extra:#x}");

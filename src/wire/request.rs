@@ -62,7 +62,7 @@ pub enum Request {
 }
 
 impl Request {
-    /// Refuses instances that are to be published with more than `max_bytes` of metadata each.
+    /// Rejects instances that are to be published with more than `max_bytes` of metadata each.
     pub fn check_metadata(&self, max_bytes: usize) -> Result<(), RequestError> {
         let instances = match self {
             Request::Instance(_, InstanceOperation::Register(instance))
@@ -193,7 +193,7 @@ impl RequestForm {
         if !self.deregisters() {
             self.check_instance_params()?;
         }
-        refuse_blank_name(&service)?;
+        reject_blank_name(&service)?;
 
         let operation = match self.operation()? {
             "registerInstance" => {
@@ -228,7 +228,7 @@ impl RequestForm {
         if !self.deregisters() {
             self.check_instance_params()?;
         }
-        refuse_blank_name(&service)?;
+        reject_blank_name(&service)?;
 
         let registers = match self.operation()? {
             "registerInstance" => true,
@@ -274,7 +274,7 @@ impl RequestForm {
     fn batch_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         self.check_instance_params()?;
-        refuse_blank_name(&service)?;
+        reject_blank_name(&service)?;
         match self.operation()? {
             "batchRegisterInstance" => {}
             other => return Err(unsupported(other)),
@@ -296,7 +296,7 @@ impl RequestForm {
     fn subscribe_request(self) -> Result<Request, RequestError> {
         let service = self.service()?;
         check_clusters(&self.clusters)?;
-        refuse_blank_name(&service)?;
+        reject_blank_name(&service)?;
         Ok(Request::Subscribe {
             service,
             clusters: self.clusters,
@@ -332,7 +332,7 @@ impl RequestForm {
 }
 
 /// Fails, with the error of Nacos, if the service name is blank.
-fn refuse_blank_name(service: &ServiceKey) -> Result<(), RequestError> {
+fn reject_blank_name(service: &ServiceKey) -> Result<(), RequestError> {
     if service.name.trim().is_empty() {
         return Err(RequestError::thrown(
             500,
@@ -356,7 +356,7 @@ fn check_clusters(list: &str) -> Result<(), RequestError> {
 }
 
 /// Whether a request for an instance or an endpoint may be a deregistration, which load shedding
-/// must not refuse. This only searches for the name of the operation, which is much cheaper than
+/// must not reject. This only searches for the name of the operation, which is much cheaper than
 /// decoding.
 pub fn may_deregister(body: &[u8]) -> bool {
     str::from_utf8(body).is_ok_and(|body| {
@@ -371,13 +371,13 @@ mod tests {
     use super::*;
     use crate::ResponseShape;
 
-    fn refusal(request: RequestType, body: &str) -> (ResponseShape, i32, i32, String) {
-        let refusal = decode(request, body.as_bytes()).expect_err("refused");
+    fn rejection(request: RequestType, body: &str) -> (ResponseShape, i32, i32, String) {
+        let rejection = decode(request, body.as_bytes()).expect_err("rejected");
         (
-            refusal.shape,
-            refusal.result,
-            refusal.code,
-            refusal.message.expect("a message").into_owned(),
+            rejection.shape,
+            rejection.result,
+            rejection.code,
+            rejection.message.expect("a message").into_owned(),
         )
     }
 
@@ -389,12 +389,12 @@ mod tests {
 
     #[test]
     fn the_first_fault_in_order_is_reported() {
-        let unreadable = refusal(RequestType::Instance, "{");
+        let unreadable = rejection(RequestType::Instance, "{");
         assert_eq!(
             (unreadable.0, unreadable.1, unreadable.2),
             (ResponseShape::Error, 500, 502)
         );
-        let param = refusal(RequestType::Instance, &register(r#"{"ip":"a b"}"#));
+        let param = rejection(RequestType::Instance, &register(r#"{"ip":"a b"}"#));
         assert_eq!(
             (param.0, param.1, param.2),
             (ResponseShape::Typed, 500, 400)
@@ -406,18 +406,18 @@ mod tests {
             "{}",
             param.3
         );
-        let blank = refusal(RequestType::Instance, "{}");
+        let blank = rejection(RequestType::Instance, "{}");
         assert_eq!(
             (blank.0, blank.1, blank.2),
             (ResponseShape::Error, 500, 500)
         );
-        let illegal = refusal(RequestType::Instance, &register(r#"{"clusterName":"c_1"}"#));
+        let illegal = rejection(RequestType::Instance, &register(r#"{"clusterName":"c_1"}"#));
         assert_eq!(
             (illegal.0, illegal.1, illegal.2),
             (ResponseShape::Error, 400, 400)
         );
         assert_eq!(
-            refusal(RequestType::HealthCheck, "null").3,
+            rejection(RequestType::HealthCheck, "null").3,
             "Invalid request"
         );
     }
@@ -434,9 +434,9 @@ mod tests {
 
     #[test]
     fn a_missing_instance_is_told_apart_by_operation() {
-        assert_eq!(refusal(RequestType::Instance, &register("null")).1, 400);
+        assert_eq!(rejection(RequestType::Instance, &register("null")).1, 400);
         let deregister = register("null").replace("registerInstance", "deregisterInstance");
-        assert_eq!(refusal(RequestType::Instance, &deregister).1, 500);
+        assert_eq!(rejection(RequestType::Instance, &deregister).1, 500);
     }
 
     #[test]
@@ -461,7 +461,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_that_cost_more_than_they_say_are_refused() {
+    fn lists_that_cost_more_than_they_say_are_rejected() {
         let batch = |count: usize| {
             let instances = vec!["{}"; count].join(",");
             let body = format!(
@@ -479,8 +479,11 @@ mod tests {
             decode(RequestType::ServiceQuery, body.as_bytes()).map(drop)
         };
         assert!(query(limits::CLUSTERS).is_ok());
-        let refusal = query(limits::CLUSTERS + 2).expect_err("too long");
-        assert_eq!((refusal.shape, refusal.code), (ResponseShape::Typed, 400));
+        let rejection = query(limits::CLUSTERS + 2).expect_err("too long");
+        assert_eq!(
+            (rejection.shape, rejection.code),
+            (ResponseShape::Typed, 400)
+        );
     }
 
     #[test]

@@ -1,5 +1,5 @@
 //! The bodies of unary responses. Every body has `resultCode`, `errorCode` and `success`, and never
-//! a null: the Rust and Go SDKs need the keys, the Python SDK refuses nulls.
+//! a null: the Rust and Go SDKs need the keys, the Python SDK rejects nulls.
 
 use bytes::Bytes;
 use roster_model::ClientId;
@@ -10,7 +10,7 @@ use crate::{BodyParts, ServiceInfo, service_info::ENVELOPE};
 /// The JSON of a message, ready to be sent and shared.
 pub type Body = Bytes;
 
-/// Serializes a message of this crate as a JSON body. Panics if serde refuses the value, which
+/// Serializes a message of this crate as a JSON body. Panics if serde rejects the value, which
 /// cannot happen with these types.
 pub(super) fn json<T: Serialize>(value: &T) -> Body {
     serde_json::to_vec(value)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use compact_str::CompactString;
 use roster_model::{
-    HealthChecker, HttpProbeError, MASK, Metadata, Millis, ProbePace, ProbePaceError, Selector,
+    HealthChecker, HttpProbeError, MASK, Metadata, Millis, ProbeTiming, ProbeTimingError, Selector,
 };
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -15,7 +15,7 @@ use thiserror::Error;
 
 use crate::json;
 
-/// Why a selector is refused.
+/// Why a selector is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum SelectorError {
     /// It is no JSON object.
@@ -29,18 +29,18 @@ pub enum SelectorError {
     Expression,
 }
 
-/// Why a health checker is refused.
+/// Why a health checker is rejected.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum HealthCheckerError {
     /// It is no JSON object of a checker.
     #[error("healthChecker is not a JSON object: {0}")]
     Unreadable(String),
-    /// Its path or its headers are refused.
+    /// Its path or its headers are rejected.
     #[error(transparent)]
     Http(#[from] HttpProbeError),
-    /// Its times or its numbers of results are refused.
+    /// Its times or its numbers of results are rejected.
     #[error("healthChecker: {0}")]
-    Pace(#[from] ProbePaceError),
+    Timing(#[from] ProbeTimingError),
 }
 
 /// Types of selectors there are.
@@ -117,7 +117,7 @@ impl Serialize for SelectorJson<'_> {
 /// Reads a health checker from JSON, with the timing of its probes, which is Roster's extension. A
 /// missing or unknown type switches checks off, as in Nacos. Fails for malformed JSON, an illegal
 /// path, header or timing, and for [`MASK`] in place of a secret.
-pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCheckerError> {
+pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbeTiming), HealthCheckerError> {
     #[derive(Default, Deserialize)]
     #[serde(default, rename_all = "camelCase")]
     struct CheckerForm {
@@ -130,7 +130,7 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         pwd: Option<CompactString>,
         cmd: Option<CompactString>,
         #[serde(flatten)]
-        pace: PaceForm,
+        timing: TimingForm,
     }
 
     let form: CheckerForm =
@@ -161,15 +161,15 @@ pub fn decode_checker(text: &str) -> Result<(HealthChecker, ProbePace), HealthCh
         )));
     }
 
-    let pace = ProbePace::from(form.pace);
-    pace.check_legal()?;
-    Ok((checker, pace))
+    let timing = ProbeTiming::from(form.timing);
+    timing.check_legal()?;
+    Ok((checker, timing))
 }
 
-/// The pace of health checks in JSON. Durations are texts such as `5s`.
+/// The timing of health checks in JSON. Durations are texts such as `5s`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct PaceForm {
+pub(crate) struct TimingForm {
     #[serde(skip_serializing_if = "Option::is_none")]
     interval: Option<DurationText>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -211,14 +211,14 @@ impl<'de> Deserialize<'de> for DurationText {
     }
 }
 
-impl From<PaceForm> for ProbePace {
+impl From<TimingForm> for ProbeTiming {
     fn from(
-        PaceForm {
+        TimingForm {
             interval,
             timeout,
             failures,
             recoveries,
-        }: PaceForm,
+        }: TimingForm,
     ) -> Self {
         let millis = |text: DurationText| text.0;
         Self {
@@ -230,14 +230,14 @@ impl From<PaceForm> for ProbePace {
     }
 }
 
-impl From<ProbePace> for PaceForm {
+impl From<ProbeTiming> for TimingForm {
     fn from(
-        ProbePace {
+        ProbeTiming {
             interval,
             timeout,
             failures,
             recoveries,
-        }: ProbePace,
+        }: ProbeTiming,
     ) -> Self {
         Self {
             interval: interval.map(DurationText),
@@ -248,20 +248,20 @@ impl From<ProbePace> for PaceForm {
     }
 }
 
-/// A health checker as it is written. The pace is shown only where it is set.
+/// A health checker as it is written. The timing is shown only where it is set.
 /// Its password and its headers are masked.
 pub struct CheckerJson<'a> {
     checker: &'a HealthChecker,
-    pace: ProbePace,
+    timing: ProbeTiming,
     shows_secrets: bool,
 }
 
 impl<'a> CheckerJson<'a> {
     /// Shows a health check without its secrets.
-    pub fn new(checker: &'a HealthChecker, pace: ProbePace) -> Self {
+    pub fn new(checker: &'a HealthChecker, timing: ProbeTiming) -> Self {
         Self {
             checker,
-            pace,
+            timing,
             shows_secrets: false,
         }
     }
@@ -300,11 +300,11 @@ impl Serialize for CheckerJson<'_> {
         }
 
         #[derive(Serialize)]
-        struct CheckerWithPace<'a> {
+        struct CheckerWithTiming<'a> {
             #[serde(flatten)]
             checker: TaggedChecker<'a>,
             #[serde(flatten)]
-            pace: PaceForm,
+            timing: TimingForm,
         }
 
         let checker = match self.checker {
@@ -332,9 +332,9 @@ impl Serialize for CheckerJson<'_> {
             HealthChecker::None => TaggedChecker::None,
         };
 
-        CheckerWithPace {
+        CheckerWithTiming {
             checker,
-            pace: self.pace.into(),
+            timing: self.timing.into(),
         }
         .serialize(to)
     }
@@ -402,8 +402,8 @@ mod tests {
     #[test]
     fn checkers_read_and_are_written_as_nacos_writes_them() {
         let rewritten = |text: &str| {
-            decode_checker(text).map(|(checker, pace)| {
-                serde_json::to_string(&CheckerJson::new(&checker, pace).with_secrets(true))
+            decode_checker(text).map(|(checker, timing)| {
+                serde_json::to_string(&CheckerJson::new(&checker, timing).with_secrets(true))
                     .expect("text keys")
             })
         };
@@ -424,20 +424,20 @@ mod tests {
             rewritten("TCP"),
             Err(HealthCheckerError::Unreadable(_))
         ));
-        let refused = |text: &str| rewritten(text).expect_err("illegal").to_string();
+        let rejected = |text: &str| rewritten(text).expect_err("illegal").to_string();
         assert!(
-            refused(r#"{"type":"HTTP","path":"http://10.0.0.1/x"}"#).ends_with("and name no host")
+            rejected(r#"{"type":"HTTP","path":"http://10.0.0.1/x"}"#).ends_with("and name no host")
         );
         assert!(
-            refused(r#"{"type":"HTTP","path":"/","headers":"A:1\r\nB:2"}"#)
+            rejected(r#"{"type":"HTTP","path":"/","headers":"A:1\r\nB:2"}"#)
                 .ends_with("not contain line breaks")
         );
         assert!(
-            refused(r#"{"type":"TCP","interval":"5"}"#)
+            rejected(r#"{"type":"TCP","interval":"5"}"#)
                 .contains("`5` is not a duration such as 500ms or 5s")
         );
         assert!(
-            refused(r#"{"type":"TCP","interval":"1ms"}"#).contains("between 1 second and 1 hour")
+            rejected(r#"{"type":"TCP","interval":"1ms"}"#).contains("between 1 second and 1 hour")
         );
     }
 }

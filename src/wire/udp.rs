@@ -196,15 +196,15 @@ mod tests {
     }
 
     #[test]
-    fn what_no_datagram_holds_is_refused() {
+    fn what_no_datagram_holds_is_rejected() {
         // Texts that do not compress to much less than half.
         let label = |port: u16| {
             (0..900)
                 .map(|n| format!("{:x}", (n * n * 7 + n * usize::from(port)) % 4_093))
                 .collect()
         };
-        let refused = datagram(1, &hosts(1..200, label)).expect_err("too large");
-        assert!(refused.bytes > limits::DATAGRAM_BYTES, "{refused}");
+        let rejected = datagram(1, &hosts(1..200, label)).expect_err("too large");
+        assert!(rejected.bytes > limits::DATAGRAM_BYTES, "{rejected}");
         let endless = Bytes::from(vec![b' '; limits::UDP_LIST_BYTES + 1]);
         assert_eq!(
             datagram(1, &endless),

@@ -17,7 +17,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::support::{
     Cluster, DEADLINE, Launch, Node, NodeProcess, Ports, RunningNode, SHORT_ELECTION_TIMEOUT,
     SHORT_WRITE_TIMEOUT, WriteOutcome, all_show, config, eventually, group, leader, metric, path,
-    publish_with_retries, put, put_done, roster, run_cluster, same_state, until, voters,
+    publish_with_retries, put, put_done, roster, run_backup, run_cluster, same_state, until,
+    voters,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -30,9 +31,9 @@ async fn a_restored_backup_is_a_new_cluster() {
         put_done(&node, "ledger", port, 1).await;
     }
     let file = dir.path().join("backup");
-    run_cluster(&["backup", path(&file), "--server", &node.address]).expect("copies");
+    run_backup(&["create", path(&file), "--server", &node.address]).expect("copies");
     assert!(
-        run_cluster(&["backup", path(&file), "--server", &node.address]).is_err(),
+        run_backup(&["create", path(&file), "--server", &node.address]).is_err(),
         "an existing file is not replaced"
     );
     assert_eq!(
@@ -53,9 +54,9 @@ async fn a_restored_backup_is_a_new_cluster() {
         "--advertise",
         &address,
     ];
-    run_cluster(&restore).expect("restores");
-    let refused = run_cluster(&restore).expect_err("the directory is not empty");
-    assert!(refused.contains("empty directory"), "{refused}");
+    run_backup(&restore).expect("restores");
+    let rejected = run_backup(&restore).expect_err("the directory is not empty");
+    assert!(rejected.contains("empty directory"), "{rejected}");
     let restored = NodeProcess::start(Launch {
         port,
         data,
@@ -146,11 +147,11 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
     cluster.nodes[1..].iter_mut().for_each(NodeProcess::kill);
     let before = file_names(dir);
 
-    let refused = back_up_into(dir, &cluster.nodes[0], 1).expect_err("no leader confirms it");
-    assert!(refused.contains("may be outdated"), "{refused}");
+    let rejected = back_up_into(dir, &cluster.nodes[0], 1).expect_err("no leader confirms it");
+    assert!(rejected.contains("may be outdated"), "{rejected}");
     assert!(
-        refused.contains(".backup.unconfirmed"),
-        "it will never displace a good one: {refused}"
+        rejected.contains(".backup.unconfirmed"),
+        "it will never displace a good one: {rejected}"
     );
 
     let after = file_names(dir);
@@ -176,7 +177,7 @@ async fn last_backup_at(node: &Node) -> Option<f64> {
 fn back_up_into(dir: &Path, node: &Node, keep: usize) -> Result<String, String> {
     let keep = format!("--keep={keep}");
     let server = format!("--server={}", node.address);
-    run_cluster(&["backup", path(dir), &keep, "--timeout=0s", &server])
+    run_backup(&["create", path(dir), &keep, "--timeout=0s", &server])
 }
 
 fn file_names(dir: &Path) -> BTreeSet<String> {
@@ -193,8 +194,8 @@ async fn start_failing_backup(dir: &Path, server: &str, reason: &str) -> ChildPr
     let mut command = roster();
     command
         .args([
-            "cluster",
             "backup",
+            "create",
             path(dir),
             "--keep",
             "5",
@@ -253,8 +254,8 @@ async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
 async fn the_retries_of_a_backup_end_in_time_or_at_a_signal() {
     let root = tempfile::tempdir().expect("a directory");
     let dir = root.path().join("backups");
-    let said = run_cluster(&[
-        "backup",
+    let said = run_backup(&[
+        "create",
         path(&dir),
         "--keep=1",
         "--timeout=1s",
@@ -276,15 +277,15 @@ async fn the_retries_of_a_backup_end_in_time_or_at_a_signal() {
 fn a_backup_without_a_login_is_not_retried() {
     let root = tempfile::tempdir().expect("a directory");
     let node = RunningNode::start(&root.path().join("data"), &["--auth", "on"]);
-    let said = run_cluster(&[
-        "backup",
+    let said = run_backup(&[
+        "create",
         path(root.path()),
         "--keep=1",
         "--server",
         &node.address,
     ])
     .expect_err("no login");
-    assert!(said.starts_with("roster: refused"), "{said}");
+    assert!(said.starts_with("roster: rejected"), "{said}");
 }
 
 #[test]
@@ -304,8 +305,8 @@ fn a_scheduled_backup_does_not_replace_one_of_the_same_second() {
         )
         .expect("is written");
     }
-    let refused = run_cluster(&[
-        "backup",
+    let rejected = run_backup(&[
+        "create",
         path(dir.path()),
         "--keep",
         "1",
@@ -313,7 +314,7 @@ fn a_scheduled_backup_does_not_replace_one_of_the_same_second() {
         "127.0.0.1:1",
     ])
     .expect_err("is taken");
-    assert!(refused.contains("exists already"), "{refused}");
+    assert!(rejected.contains("already exists"), "{rejected}");
 }
 
 /// Answers the next request with the header of a backup of 10 bytes, and with its first bytes.
@@ -336,7 +337,7 @@ async fn a_backup_file_appears_only_when_it_is_complete() {
     let file = dir.path().join("backup");
     let start = || {
         let mut command = roster();
-        command.args(["cluster", "backup", path(&file), "--server", &address]);
+        command.args(["backup", "create", path(&file), "--server", &address]);
         command
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
@@ -399,8 +400,8 @@ async fn a_single_remaining_node_recovers_and_the_others_join_it() {
         cluster.nodes[0].address.clone(),
     );
     let recover = ["recover", "--data", path(&data), "--advertise", &address];
-    let refused = run_cluster(&recover).expect_err("the node is running");
-    assert!(refused.contains("in use"), "{refused}");
+    let rejected = run_cluster(&recover).expect_err("the node is running");
+    assert!(rejected.contains("in use"), "{rejected}");
     for node in &mut cluster.nodes {
         node.kill();
     }
@@ -434,10 +435,10 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     let file = dir.path().join("backup");
     fill_shop(&node).await;
 
-    let said = run_cluster(&["backup", path(&file), "--server", &node.address]).expect("copies");
+    let said = run_backup(&["create", path(&file), "--server", &node.address]).expect("copies");
     assert!(!said.contains("warning"), "{said}");
 
-    let contents = run_cluster(&["check-backup", path(&file)]).expect("is intact");
+    let contents = run_backup(&["check", path(&file)]).expect("is intact");
     let summary = "namespace shop: 3 configs, 1 persistent instances";
     assert!(contents.contains(summary), "{contents}");
 
@@ -474,9 +475,9 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     let empty_plan = "Plan: 0 to create, 0 to replace, 0 to remove";
     assert!(preview.contains(empty_plan), "{preview}");
 
-    // A damaged backup is refused.
+    // A damaged backup is rejected.
     flip_bit(&file, fastrand::u64(..)).expect("a file");
-    run_cluster(&["check-backup", path(&file)]).expect_err("is damaged");
+    run_backup(&["check", path(&file)]).expect_err("is damaged");
     restore_shop(&node, &file, &[]).expect_err("is damaged");
 }
 
@@ -505,5 +506,5 @@ async fn change_shop(node: &Node) {
 fn restore_shop(node: &Node, file: &Path, options: &[&str]) -> Result<String, String> {
     let server = format!("--server={}", node.address);
     let restore = ["restore-namespace", path(file), "shop", &server];
-    run_cluster(&[&restore[..], options].concat())
+    run_backup(&[&restore[..], options].concat())
 }

@@ -37,7 +37,7 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     })
     .await;
 
-    // The write needs only two nodes. The third refuses reads until it has caught up.
+    // The write needs only two nodes. The third rejects reads until it has caught up.
     let version = until("the last node has caught up", DEADLINE, async || {
         read(&last.address, "ledger", 1).await.ok()
     })
@@ -84,7 +84,7 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     assert!(cluster.is_whole().await);
     assert_eq!(times_logged("connected to a member"), connections);
 
-    // The cluster port refuses the certificate of a client.
+    // The cluster port rejects the certificate of a client.
     let [certificate, key, ca] = ["orders.pem", "orders.key", "ca.pem"].map(|file| all.join(file));
     let own = TlsFiles {
         certificate,

@@ -1,4 +1,5 @@
-//! No change of a config silently undoes another: pipelines, gray releases, and warnings in scripts.
+//! No change of a config silently undoes another: pipelines, gray releases, and warnings in
+//! scripts.
 
 use std::{fs, path::PathBuf};
 
@@ -13,7 +14,7 @@ use tokio::{
 
 use crate::support::{
     FakeSdk, Launch, NodeProcess, config, doctor, eventually, leader, path, publish_with_retries,
-    roster, run_cluster,
+    roster, run_backup,
 };
 
 const CONTENT: &str = "/roster/v1/configs/content";
@@ -115,14 +116,14 @@ impl Shop {
 
     /// Replaces the node by a new cluster from its backup.
     async fn restore_from_backup(&mut self) {
-        self.run("cluster backup saved", 0, &[]).await;
+        self.run("backup create saved", 0, &[]).await;
         self.node.stop().await;
 
         let saved = self.dir.path().join("saved");
         let data = self.dir.path().join("restored");
         let port = free_ports(1).expect("a free port")[0];
         let advertise = format!("--advertise=127.0.0.1:{port}");
-        run_cluster(&["restore", path(&saved), "--data", path(&data), &advertise])
+        run_backup(&["restore", path(&saved), "--data", path(&data), &advertise])
             .expect("restores");
 
         self.node = NodeProcess::start(Launch {
@@ -170,7 +171,7 @@ async fn a_pipeline_does_not_undo_a_rollback() {
 
     shop.commit("orders.yaml", "pool: 0");
     shop.run("config apply repo", 0, &[]).await;
-    let rollback = format!("config restore orders.yaml --group g --revision {good} -m outage");
+    let rollback = format!("config rollback orders.yaml --group g --revision {good} -m outage");
     shop.run(&rollback, 0, &[]).await;
 
     // An unrelated commit is applied, and leaves the rollback alone.
@@ -268,7 +269,7 @@ async fn a_config_that_was_created_or_removed_by_hand_is_a_conflict() {
     shop.run("config apply repo", 0, &["nothing to do"]).await;
     assert_eq!(shop.version("orders.yaml").await, version);
 
-    shop.run("config remove orders.yaml --group g", 0, &[])
+    shop.run("config delete orders.yaml --group g", 0, &[])
         .await;
     shop.run(
         "config apply repo",
@@ -301,7 +302,7 @@ async fn a_config_that_was_created_or_removed_by_hand_is_a_conflict() {
 }
 
 #[tokio::test]
-async fn the_node_refuses_a_conflict_that_the_command_has_not_seen() {
+async fn the_node_rejects_a_conflict_that_the_command_has_not_seen() {
     let shop = Shop::open().await;
     shop.commit("orders.yaml", "applied");
     shop.run("config apply repo", 0, &[]).await;
@@ -402,7 +403,7 @@ async fn a_promotion_does_not_bring_an_old_password_back() {
         format!("password: {password}\nhost: db\nport: 1\npool: {pool}\n")
     };
     let promote = "config gray promote db --group g --gray-tag blue";
-    let refusal = [
+    let rejection = [
         "127.0.0.1 has changed public:g:db during the gray release tag_blue",
         "--force-conflicts",
     ];
@@ -410,11 +411,11 @@ async fn a_promotion_does_not_bring_an_old_password_back() {
     shop.set("db", &db("first", 1), "").await;
     shop.set("db", &db("first", 2), "--gray-tag blue").await;
     shop.set("db", &db("second", 1), "").await;
-    shop.run(promote, 1, &refusal).await;
+    shop.run(promote, 1, &rejection).await;
 
     // An edit of the gray release helps only if it has the new password.
     shop.set("db", &db("first", 3), "--gray-tag blue").await;
-    shop.run(promote, 1, &refusal).await;
+    shop.run(promote, 1, &rejection).await;
     assert_eq!(shop.content("db").await, db("second", 1));
     shop.set("db", &db("second", 3), "--gray-tag blue").await;
     shop.run(promote, 0, &[]).await;
@@ -425,7 +426,7 @@ async fn a_promotion_does_not_bring_an_old_password_back() {
     shop.set("db", &db("third", 3), "").await;
     shop.set("db", &db("third", 4), "--gray-tag blue").await;
     shop.set("db", &db("second", 3), "").await;
-    shop.run(promote, 1, &refusal).await;
+    shop.run(promote, 1, &rejection).await;
     shop.run(&format!("{promote} --force-conflicts"), 0, &[])
         .await;
     assert_eq!(shop.content("db").await, db("third", 4));
@@ -511,8 +512,8 @@ async fn a_directory_that_declares_its_namespace_fits_no_other_and_gets_no_warni
     let shop = Shop::open().await;
     let declaration = shop.dir.path().join("repo/.namespace");
     fs::write(&declaration, "dev\r\n").expect("written");
-    shop.run("namespace add dev", 0, &[]).await;
-    shop.run("namespace add staging", 0, &[]).await;
+    shop.run("namespace create dev", 0, &[]).await;
+    shop.run("namespace create staging", 0, &[]).await;
 
     for (content, flags) in [("one", ""), ("two", ""), ("three", " -n dev")] {
         for number in 0..5 {
@@ -583,7 +584,7 @@ async fn a_revert_undoes_a_whole_apply_except_for_later_changes() {
 
     shop.set("orders", "hotfix", "").await;
     shop.set("tried", "gray", "--gray-tag blue").await;
-    shop.run("config remove stock --group g", 0, &[]).await;
+    shop.run("config delete stock --group g", 0, &[]).await;
 
     let plan = [
         "127.0.0.1 has changed it since",
@@ -659,7 +660,7 @@ async fn after_a_revert_the_rightful_pipeline_works_as_before() {
     let mut mistaken = md5s(applied().await);
     publish_with_retries(&shop.node, "hotfixed", "hotfix").await;
     publish_with_retries(&shop.node, "restored", "staging").await;
-    shop.run("config remove removed --group g", 0, &[]).await;
+    shop.run("config delete removed --group g", 0, &[]).await;
 
     let plan = shop.run(&format!("{revert} --dry-run"), 0, &[]).await;
     assert_eq!(plan.matches("g:hotfixed").count(), 1, "{plan}");
@@ -883,7 +884,7 @@ async fn a_wait_fails_if_gray_releases_keep_the_change_from_all_listeners() {
         // This run publishes nothing, but the content has still not reached a listener.
         ("config apply repo".to_owned(), 1),
         (
-            format!("config restore db --group g --revision {revision}"),
+            format!("config rollback db --group g --revision {revision}"),
             1,
         ),
     ] {
@@ -942,7 +943,7 @@ async fn the_removal_of_a_config_in_use_is_named_before_and_afterwards() {
 
     let findings = shop.removed_in_use().await;
     let advice =
-        format!("config restore orders.yaml --group g --namespace public --revision {revision}");
+        format!("config rollback orders.yaml --group g --namespace public --revision {revision}");
     assert_eq!(findings.len(), 1, "{findings:?}");
     assert!(findings[0].contains("127.0.0.1 removed the config public:g:orders.yaml"));
     assert!(findings[0].contains(&advice), "{findings:?}");
@@ -981,7 +982,7 @@ async fn an_unpacked_export_keeps_its_types() {
     let mut zip = zip::ZipArchive::new(zip).expect("a zip");
     zip.extract(shop.dir.path().join("repo")).expect("unpacked");
 
-    shop.run("namespace add copy", 0, &[]).await;
+    shop.run("namespace create copy", 0, &[]).await;
     shop.run("config apply repo -n copy --allow-similar", 0, &[])
         .await;
     let rules = shop.version("rules&namespace=copy").await;

@@ -178,11 +178,11 @@ fn a_taken_port_is_reported_before_a_node_starts() {
     command
         .args(["dev", "--port", &port.to_string(), "--data"])
         .arg(data.path().join("none"));
-    let refusal = run_command(&mut command).expect_err("is refused");
+    let rejection = run_command(&mut command).expect_err("is rejected");
 
     assert!(
-        refusal.contains(&format!("port {} cannot", port + 1_010)),
-        "{refusal}"
+        rejection.contains(&format!("port {} cannot", port + 1_010)),
+        "{rejection}"
     );
     assert!(!data.path().join("none").exists());
 }
@@ -212,7 +212,7 @@ fn a_directory_of_nodes_at_other_addresses_gets_a_warning() {
 #[test]
 fn it_is_quiet_and_restarts_nodes_on_request() {
     let data = tempfile::tempdir().expect("a directory");
-    let too_early = restart(data.path(), "2").expect_err("is refused");
+    let too_early = restart(data.path(), "2").expect_err("is rejected");
     assert!(too_early.contains("no `roster dev` runs"), "{too_early}");
 
     let dev = Dev::start(data.path());
@@ -222,7 +222,7 @@ fn it_is_quiet_and_restarts_nodes_on_request() {
     let first_line = dev.line("");
     assert!(first_line.starts_with(" NODE"), "{first_line}");
     let before = dev.wait_until_ready();
-    let no_node = restart(data.path(), "4").expect_err("is refused");
+    let no_node = restart(data.path(), "4").expect_err("is rejected");
     assert!(no_node.contains("1 to 3"), "{no_node}");
 
     kill(before[1]);

@@ -64,8 +64,8 @@ fn is_about_slowness(finding: &Value) -> bool {
 
 /// Returns all findings.
 async fn wait_until_all_find_the_unhealthy_service(cluster: &Cluster) -> Vec<Value> {
-    let problem = "clients call no instance of orders in group shop of namespace public, because \
-                   all are unhealthy, disabled or without a weight (instances: 1)";
+    let problem = "orders in group shop of namespace public has no available instance: \
+                   all are unhealthy, disabled or have weight 0 (instances: 1)";
     let is_found_by_all = |finding: &Value| {
         let nodes = finding["nodes"].as_array().map(Vec::len);
         finding["message"] == problem && nodes == Some(cluster.nodes.len())

@@ -1,13 +1,13 @@
-//! Nodes of different clusters refuse each other, and so none of them founds a cluster.
+//! Nodes of different clusters reject each other, and so none of them founds a cluster.
 
 use serde_json::json;
 
 use crate::support::{Cluster, eventually};
 
-const OTHER_SECRET: &str = "the secret of the cluster (peer_secret) differs from that of this node";
+const OTHER_SECRET: &str = "the cluster's peer_secret differs from this node's";
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_with_another_cluster_name_or_secret_are_refused_with_the_reason() {
+async fn nodes_with_another_cluster_name_or_secret_are_rejected_with_the_reason() {
     let soon = ["--startup-sync-timeout", "1s"];
     let [other, mellon] = [["--cluster-name", "other"], ["--peer-secret", "mellon"]]
         .map(|more| [more, soon].concat());

@@ -45,13 +45,13 @@ fn start(settings: &[&str]) -> (TempDir, RunningNode) {
     (data, node)
 }
 
-/// Starts a server that refuses requests with `reason`, or closes the connection without one.
+/// Starts a server that rejects requests with `reason`, or closes the connection without one.
 fn failing_node(reason: Option<&'static str>) -> String {
-    scripted_node(move |_| reason.map(refusal))
+    scripted_node(move |_| reason.map(rejection))
 }
 
-/// The status and the body of a refusal.
-fn refusal(reason: &str) -> (u16, String) {
+/// The status and the body of a rejection.
+fn rejection(reason: &str) -> (u16, String) {
     let body = json!({"reason": reason, "message": reason});
     (503, body.to_string())
 }
@@ -98,7 +98,7 @@ fn a_change_fails_over_only_if_it_had_no_effect() {
         ("frozen", &*frozen_address),
         ("cut", &*cut_off),
     ] {
-        run(&behind(first), &format!("namespace add {name}")).expect(name);
+        run(&behind(first), &format!("namespace create {name}")).expect(name);
         assert!(run(&node.address, "namespace list").unwrap().contains(name));
     }
 
@@ -107,7 +107,7 @@ fn a_change_fails_over_only_if_it_had_no_effect() {
         (Some("outcome-unknown"), "unknown"),
     ] {
         let servers = behind(&failing_node(reason));
-        assert_fails(run(&servers, "namespace add twice"), words);
+        assert_fails(run(&servers, "namespace create twice"), words);
         let listed = run(&servers, "namespace list").expect("a read fails over");
         assert!(!listed.contains("twice"), "{listed}");
     }
@@ -126,7 +126,7 @@ fn a_command_about_one_node_does_not_fail_over() {
         "cluster leave",
         "cluster compact",
         "cluster ok-to-stop",
-        "user refused",
+        "user denied",
     ] {
         assert_fails(run(&servers, words), "about one node");
     }
@@ -153,7 +153,7 @@ fn a_login_counts_for_all_nodes_of_its_list() {
     run(&servers, "login --user nacos").expect("logs in");
     run(&alias, "user list").expect("has the token");
     run(&servers, "logout").expect("logs out");
-    assert_fails(run(&alias, "user list"), "needs a login");
+    assert_fails(run(&alias, "user list"), "requires credentials");
 }
 
 #[test]
@@ -162,7 +162,7 @@ fn the_namespace_variable_replaces_only_the_default_namespace() {
     let with = |namespace: &str, words: &str| {
         run_command(command(&node.address, words).env("ROSTER_NAMESPACE", namespace))
     };
-    with("prod", "namespace add prod").unwrap();
+    with("prod", "namespace create prod").unwrap();
 
     let printed = with("prod", "instance register cart 127.0.0.5:80").unwrap();
     assert!(
@@ -181,7 +181,7 @@ fn the_namespace_variable_replaces_only_the_default_namespace() {
     std::fs::write(&dump, "").expect("is written");
     let import = format!("config import {}", dump.display());
     assert_fails(with("prod", &import), "its own namespaces");
-    assert_fails(with("", "config remove a"), "is empty");
+    assert_fails(with("", "config delete a"), "is empty");
     assert_fails(with("*", "config apply . --prune"), "one namespace");
 
     std::fs::write(data.path().join(".namespace"), "dev").expect("is written");
@@ -201,11 +201,11 @@ fn json_is_that_of_the_native_api() {
         serde_json::from_str(&printed).expect(&printed)
     };
 
-    json("user add ann");
+    json("user create ann");
     let (_, accounts) = node.ask("GET", roster_schema::endpoints::LIST_ACCOUNTS.path);
     assert_eq!(json("user list"), accounts.parse::<Value>().unwrap());
     assert_eq!(json("cluster compact"), json!({}));
-    let backup = format!("cluster backup {}/backup", data.path().display());
+    let backup = format!("backup create {}/backup", data.path().display());
     assert!(json(&backup)["bytes"].is_u64());
     for verb in ["promote", "transfer-leader"] {
         assert_eq!(
@@ -244,14 +244,17 @@ fn assert_ends_with(servers: &str, words: &str, code: i32, reason: &str) {
 fn only_a_missing_name_has_the_exit_code_for_not_found() {
     let (_data, node) = start(&[]);
     // After a persistent write, the node surely has a quorum.
-    for words in ["namespace add dev", "instance register orders 127.0.0.5:80"] {
+    for words in [
+        "namespace create dev",
+        "instance register orders 127.0.0.5:80",
+    ] {
         run(&node.address, words).expect(words);
     }
 
     for (words, code, reason) in [
         ("config get missing", 4, "config-not-found"),
         ("config list -n missing", 4, "namespace-not-found"),
-        ("user remove missing", 4, "user-not-found"),
+        ("user delete missing", 4, "user-not-found"),
         ("host drain 127.0.0.6 --reason test", 4, "address-not-found"),
         ("service protect orders --threshold 2", 1, "out-of-range"),
         ("cluster remove 127.0.0.1:9", 4, "member-not-found"),
@@ -266,15 +269,15 @@ fn only_a_missing_name_has_the_exit_code_for_not_found() {
 
     // These have printed a result, so no second document follows.
     for (words, member) in [
-        ("user remove missing --dry-run", "steps"),
+        ("user delete missing --dry-run", "steps"),
         ("explain 127.0.0.6", "events"),
     ] {
         let (code, printed) = outcome(&node.address, words);
         assert!(code == 4 && printed[member].is_array(), "{code}: {printed}");
     }
 
-    let excused = outcome(&node.address, "user remove missing --ignore-not-found");
-    assert_eq!(excused, (0, json!({})));
+    let ignored = outcome(&node.address, "user delete missing --ignore-not-found");
+    assert_eq!(ignored, (0, json!({})));
 }
 
 #[test]
@@ -298,13 +301,13 @@ fn a_command_that_reaches_no_node_says_that_nothing_was_changed() {
     std::fs::create_dir(dir.path().join("SHOP")).expect("created");
     let diff = format!("config diff {}", dir.path().display());
     let backup = format!(
-        "cluster backup {} --keep 1 --timeout 0s",
+        "backup create {} --keep 1 --timeout 0s",
         dir.path().display()
     );
 
     for words in [
         "config get a",
-        "config remove a --ignore-not-found",
+        "config delete a --ignore-not-found",
         "instance drain orders 127.0.0.5:80",
         "doctor",
         &diff,
@@ -323,10 +326,10 @@ fn the_exit_code_says_whether_a_failed_request_may_have_changed_something() {
 
     // The codes are those of a read, of a change, and of a change with several steps.
     for (answer, codes) in [
-        (Some(refusal("no-quorum")), [5, 5, 6]),
-        (Some(refusal("unavailable")), [5, 5, 6]),
-        (Some(refusal("cut-off")), [5, 5, 6]),
-        (Some(refusal("outcome-unknown")), [5, 6, 6]),
+        (Some(rejection("no-quorum")), [5, 5, 6]),
+        (Some(rejection("unavailable")), [5, 5, 6]),
+        (Some(rejection("cut-off")), [5, 5, 6]),
+        (Some(rejection("outcome-unknown")), [5, 6, 6]),
         (None, [5, 6, 6]),
         (page(502, "Bad Gateway"), [5, 6, 6]),
         (page(504, r#"{"message": "timeout"}"#), [5, 6, 6]),
@@ -336,12 +339,16 @@ fn the_exit_code_says_whether_a_failed_request_may_have_changed_something() {
         ),
         (page(404, "Not Found"), [1, 1, 1]),
         (page(404, &unconfirmed.to_string()), [5, 5, 5]),
-        (Some(refusal("permission-denied")), [1, 1, 1]),
-        (Some(refusal("instance-elsewhere")), [1, 1, 1]),
+        (Some(rejection("permission-denied")), [1, 1, 1]),
+        (Some(rejection("instance-elsewhere")), [1, 1, 1]),
     ] {
         let case = format!("{answer:?}");
         let node = scripted_node(move |_| answer.clone());
-        let commands = ["namespace list", "namespace add dev", "cluster rebalance"];
+        let commands = [
+            "namespace list",
+            "namespace create dev",
+            "cluster rebalance",
+        ];
         for (words, expected) in commands.into_iter().zip(codes) {
             let (code, error) = outcome(&node, words);
             assert_eq!(code, expected, "{words} after {case}");
@@ -351,10 +358,10 @@ fn the_exit_code_says_whether_a_failed_request_may_have_changed_something() {
 }
 
 #[test]
-fn a_refused_step_does_not_claim_that_the_whole_command_changed_nothing() {
-    let node = scripted_node(|_| Some(refusal("no-quorum")));
+fn a_rejected_step_does_not_claim_that_the_whole_command_changed_nothing() {
+    let node = scripted_node(|_| Some(rejection("no-quorum")));
     for (words, has_steps) in [
-        ("namespace add dev", false),
+        ("namespace create dev", false),
         // For these, the node itself says whether a step was done.
         ("instance drain orders 127.0.0.5:80", false),
         ("host drain 127.0.0.5 --reason test", false),
@@ -392,33 +399,146 @@ fn an_outage_after_a_change_does_not_say_that_nothing_was_changed() {
             is_removed = true;
             return Some((200, "{}".to_owned()));
         }
-        Some(refusal(if is_removed {
+        Some(rejection(if is_removed {
             "unavailable"
         } else {
             "config-not-found"
         }))
     });
 
-    assert_eq!(outcome(&node, "config remove a --wait").0, 6);
+    assert_eq!(outcome(&node, "config delete a --wait").0, 6);
     // Now the same command fails before its change.
-    assert_ends_with(&node, "config remove a --wait", 5, "unavailable");
+    assert_ends_with(&node, "config delete a --wait", 5, "unavailable");
+}
+
+#[test]
+fn a_rollback_without_a_revision_restores_the_previous_version() {
+    let (data, node) = start(&[]);
+    let run = |words: &str| run(&node.address, words);
+    let set = |content: &str, options: &str| {
+        let file = data.path().join("content");
+        std::fs::write(&file, content).expect("is written");
+        run(&format!("config set a {} {options}", file.display())).expect(content);
+    };
+
+    set("one", "-g g");
+    assert_fails(run("config rollback a -g g"), "no previous version");
+    assert_fails(run("config rollback a"), "there is no config");
+
+    // Versions of gray releases are not candidates.
+    set("two", "-g g");
+    set("gray", "-g g --gray-tag blue");
+    set("grayer", "-g g --gray-tag blue");
+    for expected in ["one", "two"] {
+        run("config rollback a -g g").unwrap();
+        assert_eq!(run("config get a -g g").unwrap(), expected);
+    }
+
+    run("config delete a -g g").unwrap();
+    run("config rollback a -g g").unwrap();
+    assert_eq!(run("config get a -g g").unwrap(), "two");
+}
+
+#[test]
+fn only_running_gray_releases_are_listed() {
+    let (data, node) = start(&[]);
+    let file = data.path().join("content");
+    std::fs::write(&file, "text").expect("is written");
+    let file = file.display();
+    for words in [
+        format!("config set plain {file}"),
+        format!("config set shop {file}"),
+        format!("config set shop {file} --gray-ips 127.0.0.7"),
+        format!("config set shop {file} --gray-tag blue"),
+        "config gray stop shop --gray-tag blue".to_owned(),
+    ] {
+        run(&node.address, &words).expect(&words);
+    }
+
+    let listed = run(&node.address, "config gray list").unwrap();
+    assert!(
+        listed.contains("shop") && listed.contains("127.0.0.7"),
+        "{listed}"
+    );
+    assert_eq!(listed.lines().count(), 2, "{listed}");
+    assert_eq!(
+        outcome(&node.address, "config gray list plain"),
+        (0, json!({"grayReleases": []}))
+    );
+}
+
+#[test]
+fn a_drain_without_a_service_covers_all_services_at_the_address() {
+    let (_data, node) = start(&[]);
+    let run = |words: &str| run(&node.address, words);
+    let count_drained = || run("instance disabled").unwrap().matches("drained").count();
+    run("instance register cart 127.0.0.5:80").unwrap();
+    run("instance register orders 127.0.0.5:80 -g shop").unwrap();
+
+    // A group must not seem to narrow the drain.
+    assert_fails(run("instance drain 127.0.0.5:80 -g shop"), "<SERVICE>");
+    assert_fails(run("instance drain cart"), "IP:PORT");
+    assert_eq!(count_drained(), 0);
+
+    run("instance drain cart 127.0.0.5:80").unwrap();
+    assert_eq!(count_drained(), 1);
+    run("instance drain 127.0.0.5:80").unwrap();
+    assert_eq!(count_drained(), 2);
+}
+
+#[test]
+fn hosts_in_maintenance_are_listed() {
+    let (_data, node) = start(&[]);
+    let run = |words: &str| run(&node.address, words).expect(words);
+
+    run("host drain 127.0.0.5 --reason kernel --allow-empty");
+    let listed = run("host list");
+    assert!(
+        listed.contains("127.0.0.5") && listed.contains("kernel"),
+        "{listed}"
+    );
+
+    run("host enable 127.0.0.5");
+    assert_eq!(
+        outcome(&node.address, "host list"),
+        (0, json!({"hosts": []}))
+    );
+}
+
+#[test]
+fn creating_a_role_never_assigns_an_existing_one() {
+    let (_data, node) = start(&[]);
+    let run = |words: &str| run(&node.address, words);
+    for words in [
+        "user create ann",
+        "user create bob",
+        "role create shop --user ann",
+    ] {
+        run(words).expect(words);
+    }
+
+    assert_fails(run("role create shop --user bob"), "already exists");
+    assert_fails(run("role create ROLE_ADMIN --user bob"), "already exists");
+    let roles = run("role list").unwrap();
+    assert!(roles.contains("ann") && !roles.contains("bob"), "{roles}");
 }
 
 #[test]
 fn the_usual_verbs_of_other_tools_work_too() {
     let (_data, node) = start(&[]);
     for words in [
-        "namespace create dev",
-        "namespace delete dev",
-        "user create ann",
-        "user delete ann",
-        "config delete missing --ignore-not-found",
+        "namespace add dev",
+        "namespace remove dev",
+        "user add ann",
+        "user remove ann",
+        "config remove missing --ignore-not-found",
+        "cluster status",
     ] {
         run(&node.address, words).expect(words);
     }
     assert_ends_with(
         &node.address,
-        "config rollback missing --revision 1",
+        "config restore missing --revision 1",
         4,
         "config-not-found",
     );

@@ -1,4 +1,4 @@
-//! A node that has not loaded the data of the others yet refuses clients and queries.
+//! A node that has not loaded the data of the others yet rejects clients and queries.
 
 use roster_net::nacos::NacosClientError;
 use rustix::process::Signal;
@@ -8,7 +8,7 @@ use crate::support::{
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_loading_node_refuses_clients_and_queries() {
+async fn a_loading_node_rejects_clients_and_queries() {
     let mut cluster = Cluster::start().await;
     let clients = connect_to_all(&cluster, 1).await;
     register(&clients[0][0], "orders", 1).await;

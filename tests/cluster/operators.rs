@@ -132,12 +132,12 @@ async fn every_node_names_the_raft_leader_and_takes_commands_for_the_raft_group(
         named(next).await
     })
     .await;
-    for refused in [
+    for rejected in [
         command("resetRaftCluster", ""),
         command("transferLeader", "nobody"),
     ] {
-        let (status, body) = call(next, "POST", &refused, "").await.expect("answered");
-        assert_eq!(status, 400, "{refused}: {body}");
+        let (status, body) = call(next, "POST", &rejected, "").await.expect("answered");
+        assert_eq!(status, 400, "{rejected}: {body}");
     }
 }
 
@@ -221,7 +221,7 @@ async fn a_mistake_in_a_change_of_members_is_no_outage_at_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_refused_change_of_leader_says_why() {
+async fn a_rejected_change_of_leader_says_why() {
     let mut cluster = Cluster::start_with(SHORT_WRITE_TIMEOUT).await;
     let led = leader(&cluster.nodes).await;
     let (next, last) = ((led + 1) % 3, (led + 2) % 3);

@@ -193,7 +193,7 @@ fn errors_name_the_wrong_cluster_setting_and_where_it_came_from() {
     let peers = error_of(roster().arg("server").env("ROSTER_PEERS", "a:1,b"));
     assert!(
         peers.starts_with(
-            "setting `peers` from the environment variable ROSTER_PEERS: `b` is no host:port"
+            "setting `peers` from the environment variable ROSTER_PEERS: `b` is not a host:port"
         ),
         "{peers}"
     );
@@ -381,7 +381,7 @@ fn commands_succeed_without_a_reader_of_their_output() {
         assert_eq!(String::from_utf8_lossy(&output.stderr), "", "{args:?}");
         assert!(output.status.success(), "{args:?}: {}", output.status);
     }
-    // Other errors when writing the output are reported. A socket without a peer refuses writes.
+    // Other errors when writing the output are reported. A socket without a peer rejects writes.
     let unconnected = UdpSocket::bind("127.0.0.1:0").expect("a socket");
     let line = error_of(
         roster()
@@ -474,7 +474,7 @@ fn commands_print_the_errors_of_the_node() {
         let text = String::from_utf8_lossy(&output.stderr).into_owned();
         assert!(
             !output.status.success()
-                && text.starts_with("roster: refused: ")
+                && text.starts_with("roster: rejected: ")
                 && text.contains(words),
             "{text}"
         );
@@ -587,14 +587,14 @@ fn no_certificate_is_created_twice_or_for_a_name_with_a_port() {
     run_command(&mut cert_command(&certs, "n2.example")).expect("creates");
 
     let twice = error_of(&mut cert_command(&certs, "n2.example"));
-    assert!(twice.contains("n2.example.key exists already"), "{twice}");
+    assert!(twice.contains("n2.example.key already exists"), "{twice}");
 
     let with_port = run_command(&mut cert_command(&certs, "n3:8848")).expect_err("is no name");
     assert!(with_port.contains("without a port"), "{with_port}");
 }
 
 #[test]
-fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
+fn commands_use_tls_and_the_log_says_why_a_client_is_rejected() {
     let data = data();
     let certs = data.path().join("certs");
     for names in ["10.0.0.1,n1.example", "n2.example"] {
@@ -638,7 +638,7 @@ fn commands_use_tls_and_the_log_says_why_a_client_is_refused() {
     assert!(error.contains("only accepts TLS"), "{error}");
     node.wait_for_log("Write https:// in front");
 
-    // The node reloads its files, and warns that clients will refuse the certificate of another.
+    // The node reloads its files, and warns that clients will reject the certificate of another.
     std::fs::copy(file("n2.example.key"), &key).expect("copied");
     std::fs::copy(file("n2.example.pem"), &certificate).expect("copied");
     node.wait_for_log("has no subject alternative name n1.example");
@@ -667,7 +667,8 @@ fn what_happened_is_known_after_a_kill() {
     let told = again.cli_text(&["explain", "10.0.0.5"]);
     let answer = told.lines().next().expect("an answer");
     assert!(
-        answer.starts_with("10.0.0.5:8080 of orders is missing since ") && answer.ends_with(why),
+        answer.starts_with("10.0.0.5:8080 of orders has been missing since ")
+            && answer.ends_with(why),
         "{told}"
     );
 }
@@ -727,7 +728,7 @@ fn no_other_account_can_read_data_or_backups() {
         let node = start(data.path());
         node.cli_text(&["instance", "register", run, "10.0.0.5:80", "--persistent"]);
         let backup = backups.path().join(run);
-        node.cli_text(&["cluster", "backup", backup.to_str().expect("UTF-8")]);
+        node.cli_text(&["backup", "create", backup.to_str().expect("UTF-8")]);
         drop(node);
         assert_private(data.path());
         assert_private(&backup);
@@ -743,7 +744,7 @@ fn no_other_account_can_read_data_or_backups() {
 }
 
 #[test]
-fn chaos_refuses_a_requested_fault_that_it_cannot_inject() {
+fn chaos_rejects_a_requested_fault_that_it_cannot_inject() {
     let data = data();
     // `LD_PRELOAD` cannot name a path with a space.
     let report = data.path().join("a b");

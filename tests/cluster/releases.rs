@@ -1,5 +1,5 @@
 //! This version reads the data directory and the backup of each release (`tests/releases`), and
-//! refuses older and newer data. `tests/releases/README.md` describes the samples.
+//! rejects older and newer data. `tests/releases/README.md` describes the samples.
 
 use std::{
     collections::BTreeMap,
@@ -67,9 +67,9 @@ async fn start(data: &Path) -> NodeProcess {
     node
 }
 
-fn cluster_command(command: &str, file: &Path, more: &[&str]) {
+fn backup_command(command: &str, file: &Path, more: &[&str]) {
     let output = roster()
-        .args(["cluster", command])
+        .args(["backup", command])
         .arg(file)
         .args(more)
         .output()
@@ -121,7 +121,7 @@ async fn write_release(to: &Path, data: &Path) {
         }
     }
     fs::create_dir_all(to).expect("is made");
-    cluster_command("backup", &to.join("backup"), &["--server", &node.address]);
+    backup_command("create", &to.join("backup"), &["--server", &node.address]);
     node.stop().await;
     let mut zip = ZipWriter::new(File::create(to.join("data.zip")).expect("a file"));
     for (path, bytes) in content(data) {
@@ -202,23 +202,23 @@ async fn the_data_directory_and_the_backup_of_each_release_can_be_used() {
             "--advertise",
             "127.0.0.1:8848",
         ];
-        cluster_command("restore", &release.join("backup"), &place);
+        backup_command("restore", &release.join("backup"), &place);
         assert_has_all(&restored).await;
     }
 }
 
 #[test]
-fn a_data_directory_with_a_newer_cluster_version_is_refused_and_not_changed() {
+fn a_data_directory_with_a_newer_cluster_version_is_rejected_and_not_changed() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(&releases().join("next/data.zip"), dir.path());
     let line = format!("roster-cluster-version {}", ClusterVersion::NEWEST.0 + 1);
     let sealed = format!("{line} {:08x}\n", crc32fast::hash(line.as_bytes()));
     fs::write(dir.path().join("raft/version"), sealed).expect("is written");
-    assert_directory_is_refused(dir.path(), "Use a newer release of Roster");
+    assert_directory_is_rejected(dir.path(), "Use a newer release of Roster");
 }
 
 /// Checks that a command fails with `words`, and does not change the directory `data`.
-fn assert_refused(command: &[&str], data: &Path, words: &str) {
+fn assert_rejected(command: &[&str], data: &Path, words: &str) {
     let before = content(data);
     let output = roster()
         .args(command)
@@ -235,9 +235,9 @@ fn assert_refused(command: &[&str], data: &Path, words: &str) {
     assert!(content(data) == before, "{command:?} changed the directory");
 }
 
-fn assert_directory_is_refused(data: &Path, words: &str) {
-    assert_refused(&["server", "--port", "0"], data, words);
-    assert_refused(
+fn assert_directory_is_rejected(data: &Path, words: &str) {
+    assert_rejected(&["server", "--port", "0"], data, words);
+    assert_rejected(
         &["cluster", "recover", "--advertise", "127.0.0.1:8848"],
         data,
         words,
@@ -245,17 +245,17 @@ fn assert_directory_is_refused(data: &Path, words: &str) {
 }
 
 #[test]
-fn a_data_directory_with_an_older_log_format_is_refused_and_not_changed() {
+fn a_data_directory_with_an_older_log_format_is_rejected_and_not_changed() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(
         &releases().join("1.0.0-rc.2/unsupported-data.zip"),
         dir.path(),
     );
-    assert_directory_is_refused(dir.path(), "Make a backup with the version that wrote it");
+    assert_directory_is_rejected(dir.path(), "Make a backup with the version that wrote it");
 }
 
 #[test]
-fn a_backup_of_a_development_build_is_refused() {
+fn a_backup_of_a_development_build_is_rejected() {
     let backup = releases().join("1.0.0-rc.1/backup-of-version-4");
     let read = read_snapshot(&backup, &KeyRing::default());
     assert!(matches!(

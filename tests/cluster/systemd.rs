@@ -213,7 +213,7 @@ async fn sighup_ends_no_node_that_starts_or_stops() {
 
     service.child.signal(Signal::TERM).expect("a process");
     service.notified("STOPPING=1").await;
-    // macOS refuses a signal for a process that has just exited.
+    // macOS rejects a signal for a process that has just exited.
     let _ = service.child.signal(Signal::HUP);
     service.notified("STATUS=stopped").await;
     assert_eq!(service.exit_code().await, Some(0));

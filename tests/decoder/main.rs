@@ -181,7 +181,7 @@ fn every_unusual_value_at_every_position_of_every_sample() {
                 replace(&mut changed, &mut position.clone(), odd);
                 match check::body(kind, changed.to_string().as_bytes()) {
                     Outcome::Accepted => outcomes[0] += 1,
-                    Outcome::Refused => outcomes[1] += 1,
+                    Outcome::Rejected => outcomes[1] += 1,
                     Outcome::Unknown => {}
                 }
             }
@@ -194,7 +194,7 @@ fn every_unusual_value_at_every_position_of_every_sample() {
 }
 
 #[test]
-fn endless_nesting_is_refused_without_a_stack_overflow() {
+fn endless_nesting_is_rejected_without_a_stack_overflow() {
     for open in [
         "[",
         "{\"a\":",

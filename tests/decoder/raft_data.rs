@@ -13,7 +13,7 @@ use roster_model::{
     InstanceDiff, InstanceId, Logouts, Maintenance, MaintenanceOperation, Metadata,
     MetadataOperation, Migration, Namespace, NamespaceOperation, OldPassword, Origin,
     OriginOperation, OriginSettings, Outcome, Override, Permission, PersistentOperation,
-    Precondition, ProbePace, Proposal, ProposalId, RegistryError, Remote, Requester, Revocation,
+    Precondition, ProbeTiming, Proposal, ProposalId, RegistryError, Remote, Requester, Revocation,
     RoleMember, Selector, ServiceKey, ServiceMetadata, SiteLink, StorageLimits, Switch, TokenId,
     TokenKeys, User, ValueCopy, VersionEnd, WriteMode,
 };
@@ -92,7 +92,7 @@ fn cluster(checker: HealthChecker) -> ClusterMetadata {
         check_port: 81,
         use_instance_port: false,
         metadata: labels(),
-        pace: ProbePace::default(),
+        timing: ProbeTiming::default(),
     }
 }
 
@@ -111,10 +111,10 @@ fn checkers() -> [HealthChecker; 4] {
 }
 
 fn switches() -> Vec<Switch> {
-    let pace = json!({"max": 9, "min": 8, "factor": 0.75});
+    let timing = json!({"max": 9, "min": 8, "factor": 0.75});
     let all = [
         ("pushEnabled", false.into()),
-        ("httpHealthParams", pace),
+        ("httpHealthParams", timing),
         ("masters", json!(["m"])),
         ("checkTimes", Value::Null),
     ];
@@ -650,7 +650,7 @@ fn values_are_those_of_all_releases() {
     let outcomes = [
         Outcome::Done,
         Outcome::Deregistered(true),
-        Outcome::Refused(RegistryError::NotEmpty(service())),
+        Outcome::Rejected(RegistryError::NotEmpty(service())),
     ];
     let keys = encoded(things().iter().map(CommittedValue::key));
     assert_unchanged(
@@ -665,7 +665,7 @@ fn values_are_those_of_all_releases() {
     );
 }
 
-/// Without names of fields, rmp-serde 1.3.1 refuses the longer struct with `LengthMismatch`, even
+/// Without names of fields, rmp-serde 1.3.1 rejects the longer struct with `LengthMismatch`, even
 /// if the new value is `None`.
 #[test]
 fn a_field_that_a_later_release_adds_is_ignored() {
@@ -694,7 +694,7 @@ fn a_field_that_a_later_release_adds_is_ignored() {
 }
 
 #[test]
-fn what_is_cut_off_or_goes_on_is_refused() {
+fn what_is_cut_off_or_goes_on_is_rejected() {
     for thing in things() {
         let bytes = encode(&thing);
         for end in 0..bytes.len() {
@@ -711,7 +711,7 @@ fn what_is_cut_off_or_goes_on_is_refused() {
 }
 
 #[test]
-fn a_service_without_a_legal_name_is_refused() {
+fn a_service_without_a_legal_name_is_rejected() {
     assert!(decode::<ServiceKey>(&encode(&("dev", "g", "orders"))).is_ok());
     assert!(decode::<ServiceKey>(&encode(&("dev", "g", "or ders"))).is_err());
 }
@@ -720,7 +720,7 @@ proptest! {
     /// Bytes come from other members too. Whatever they are, nothing panics, and what is decoded
     /// can be encoded and decoded again.
     #[test]
-    fn damaged_bytes_are_refused_or_mean_something(which in 0..100_usize, at in any::<usize>(), to in any::<u8>()) {
+    fn damaged_bytes_are_rejected_or_mean_something(which in 0..100_usize, at in any::<usize>(), to in any::<u8>()) {
         let all = things();
         let mut bytes = encode(&all[which % all.len()]).to_vec();
         let at = at % bytes.len();

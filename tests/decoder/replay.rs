@@ -33,7 +33,8 @@ fn publish(namespace: &str, id: &str, content: &str, limits: StorageLimits) -> C
 }
 
 /// Each kind of change, more versions of a config than its history keeps, configs until first
-/// a quota and then the total are exhausted, and then a restore and rollbacks until their reserve is.
+/// a quota and then the total are exhausted, and then a restore and rollbacks until their reserve
+/// is.
 fn new_log() -> Vec<Vec<u8>> {
     let total = StorageLimits {
         total: 128 << 10,
@@ -98,7 +99,7 @@ fn replay(log: &[Vec<u8>]) -> (State, Vec<RegistryError>) {
     let mut rejections = Vec::new();
     for entry in log {
         let (id, command) = decode_command(entry).expect("a valid entry");
-        if let Outcome::Refused(rejection) = state.apply(&id, command).outcome {
+        if let Outcome::Rejected(rejection) = state.apply(&id, command).outcome {
             rejections.push(rejection);
         }
     }

@@ -347,11 +347,11 @@ async fn a_grant_lets_dubbo_write_its_configs_and_no_others() {
     };
 
     assert_eq!(publish("mapping").await, 403);
-    let refusals = read(&node, "/roster/v1/access/refusals", &admin).await;
+    let rejections = read(&node, "/roster/v1/access/rejections", &admin).await;
     assert!(
-        refusals.contains("public:mapping:config/shop.Orders")
-            && refusals.contains("ROLE_ANONYMOUS"),
-        "{refusals}"
+        rejections.contains("public:mapping:config/shop.Orders")
+            && rejections.contains("ROLE_ANONYMOUS"),
+        "{rejections}"
     );
 
     let grant =
@@ -488,7 +488,7 @@ async fn a_changed_grant_reaches_all_that_is_open_already() {
     let mut discovery = xds::Stream::open(&node, None).await.expect("open");
     assert_eq!(discovery.find("orders").await, [0; 0]);
 
-    // The Go SDK repeats a refused request only after a reconnect.
+    // The Go SDK repeats a rejected request only after a reconnect.
     change_grant(&node, &admin, "POST", "public:*:*").await;
     closed(&go).await;
     watch.until("orders", &[80]).await;
@@ -555,10 +555,10 @@ async fn observing_lists_only_what_the_setting_does_not_open() {
         assert_eq!(status(&node, "POST", &target).await, 200);
     }
 
-    let refusals = node.ok("GET", "/roster/v1/access/refusals").await;
+    let rejections = node.ok("GET", "/roster/v1/access/rejections").await;
     assert!(
-        refusals.contains("prod:DEFAULT_GROUP") && !refusals.contains("public:DEFAULT_GROUP"),
-        "{refusals}"
+        rejections.contains("prod:DEFAULT_GROUP") && !rejections.contains("public:DEFAULT_GROUP"),
+        "{rejections}"
     );
     node.stop().await;
 }

@@ -60,7 +60,7 @@ impl Users {
         ])
     }
 
-    /// Sends a request as each of them, and checks who is refused.
+    /// Sends a request as each of them, and checks who is rejected.
     async fn check(
         &self,
         node: &Node,
@@ -73,14 +73,14 @@ impl Users {
 
             // Only Roster's own API tells a missing login from a missing permission.
             let lacks_login = ["nobody", "a wrong token"].contains(who);
-            let refusal = if lacks_login && target.starts_with("/roster/") {
+            let rejection = if lacks_login && target.starts_with("/roster/") {
                 401
             } else {
                 403
             };
             assert_eq!(
                 matches!(status, 401 | 403).then_some(status),
-                (!may(needs)).then_some(refusal),
+                (!may(needs)).then_some(rejection),
                 "{who}, {method} {target} needs {needs}: {status} {text}"
             );
         }
@@ -142,7 +142,7 @@ fn needs_of_example(operation: &Described) -> &str {
 }
 
 #[tokio::test]
-async fn each_http_operation_needs_its_permission_and_a_refused_one_changes_nothing() {
+async fn each_http_operation_needs_its_permission_and_a_rejected_one_changes_nothing() {
     let (node, admin) = start().await;
     let users = Users::create(&node, &admin).await;
     create_orders(&node, &admin).await;
@@ -399,8 +399,8 @@ async fn the_audit_trail_shows_who_changed_what_and_with_which_result() {
         operations(&trail),
         ["removeService", "protectService", "updateInstance"]
     );
-    let (refused, protected, updated) = (&trail[0], &trail[1], &trail[2]);
-    assert_eq!(refused["status"], 409);
+    let (rejected, protected, updated) = (&trail[0], &trail[1], &trail[2]);
+    assert_eq!(rejected["status"], 409);
     assert_eq!(protected["after"]["protectThreshold"], 0.5, "{protected}");
 
     assert_eq!(updated["user"], "nacos");
@@ -464,7 +464,7 @@ async fn a_deregistration_is_audited_only_for_a_persistent_instance() {
 }
 
 #[tokio::test]
-async fn observing_refuses_nothing_and_lists_who_would_be_refused() {
+async fn observing_rejects_nothing_and_lists_who_would_be_rejected() {
     let node = EmbeddedNode::start_with(|raw| raw.auth = "observe".parse().ok()).await;
     for _ in 0..2 {
         done(
@@ -475,8 +475,8 @@ async fn observing_refuses_nothing_and_lists_who_would_be_refused() {
         )
         .await;
     }
-    let refusals = node.get("/roster/v1/access/refusals").await;
-    let first = &refusals["refusals"][1];
+    let rejections = node.get("/roster/v1/access/rejections").await;
+    let first = &rejections["rejections"][1];
     let shown = json!([
         first["operation"],
         first["target"],
@@ -491,7 +491,7 @@ async fn observing_refuses_nothing_and_lists_who_would_be_refused() {
             "127.0.0.1",
             2
         ]),
-        "{refusals}"
+        "{rejections}"
     );
     node.stop().await;
 }

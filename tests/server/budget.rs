@@ -38,7 +38,7 @@ async fn answered_with(client: &RawClient, kind: &str, body: &str, result: i64) 
     .await
 }
 
-/// Lets `holder` send most of a long request, until `long` of `other` is refused. If `long` takes
+/// Lets `holder` send most of a long request, until `long` of `other` is rejected. If `long` takes
 /// the memory first, tries again.
 async fn block(
     holder: &RawClient,
@@ -62,7 +62,7 @@ async fn block(
             }
         }
     }
-    panic!("never refused")
+    panic!("never rejected")
 }
 
 #[tokio::test]
@@ -128,9 +128,9 @@ async fn requests_of_one_connection_have_a_memory_limit() {
     let node = start(MIB, 64 * MIB).await;
     let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
     let long = registration("s", MIB / 2);
-    let (stuck, refused) = block(&session.client, &session.client, &long).await;
-    assert_eq!(refused["errorCode"], 503);
-    assert!(refused["message"].as_str().is_some_and(|message| {
+    let (stuck, rejected) = block(&session.client, &session.client, &long).await;
+    assert_eq!(rejected["errorCode"], 503);
+    assert!(rejected["message"].as_str().is_some_and(|message| {
         message.contains("this connection has reached its limit of 1048576 bytes")
     }));
     answered_with(
@@ -151,9 +151,9 @@ async fn requests_of_all_connections_have_a_memory_limit() {
     let node = start(8 * MIB, 8 * MIB).await;
     let (session, other) = (Session::connect(&node).await, Session::connect(&node).await);
     let long = registration("s", MIB / 2);
-    let (stuck, refused) = block(&session.client, &other.client, &long).await;
+    let (stuck, rejected) = block(&session.client, &other.client, &long).await;
     assert!(
-        refused["message"]
+        rejected["message"]
             .as_str()
             .is_some_and(|message| message.contains("share of the node's 8388608 bytes"))
     );
@@ -162,9 +162,9 @@ async fn requests_of_all_connections_have_a_memory_limit() {
         "x".repeat(MIB / 2)
     );
     let request = HttpRequest::new("POST", "/nacos/v1/ns/instance").form(&form);
-    let refused = request.to(&node).await;
-    assert_eq!(refused.status, 503);
-    assert!(String::from_utf8_lossy(&refused.body).contains("share of the node's 8388608 bytes"));
+    let rejected = request.to(&node).await;
+    assert_eq!(rejected.status, 503);
+    assert!(String::from_utf8_lossy(&rejected.body).contains("share of the node's 8388608 bytes"));
     // The connection ends in the middle of a request.
     drop(session);
     answered_with(&other.client, "InstanceRequest", &long, 200).await;
@@ -237,7 +237,11 @@ async fn a_body_that_is_not_small_needs_a_permission() {
         auth::post_json(&node, "/roster/v1/plans", token, &json!({"steps": [step]})).await
     };
 
-    assert_eq!(plan(&reader, 1_000).await, 200, "the plan has the refusal");
+    assert_eq!(
+        plan(&reader, 1_000).await,
+        200,
+        "the plan has the rejection"
+    );
     assert_eq!(plan(&reader, 100_000).await, 403);
     assert_eq!(plan(&writer, 100_000).await, 200);
     node.stop().await;

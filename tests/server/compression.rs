@@ -1,6 +1,6 @@
 //! Lists are compressed for the calls that announce gzip, and for no others.
 //!
-//! The client of tonic refuses a compressed message unless it has announced gzip, as the Go and
+//! The client of tonic rejects a compressed message unless it has announced gzip, as the Go and
 //! Rust SDKs do.
 
 use std::sync::{

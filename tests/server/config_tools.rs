@@ -78,10 +78,10 @@ async fn a_publication_over_grpc_keeps_the_details_of_a_config() {
     node.stop().await;
 }
 
-/// `echo "$UNSET"` writes one line end, and Sentinel 1.8.10 then drops all its rules. Nacos refuses
+/// `echo "$UNSET"` writes one line end, and Sentinel 1.8.10 then drops all its rules. Nacos rejects
 /// such a content with status 400.
 #[tokio::test]
-async fn a_blank_content_is_refused_everywhere_but_can_be_imported() {
+async fn a_blank_content_is_rejected_everywhere_but_can_be_imported() {
     let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     publish(&session, " rules\n", json!({})).await;
@@ -312,7 +312,7 @@ async fn a_zip_with_plain_text_for_an_encrypted_config_imports_nothing() {
     let steps = json!({"steps": [step]});
     let (_, plan) = ask(&node, "POST", "/roster/v1/plans", "", Some(&steps)).await;
     assert!(
-        plan.contains(r#""refusal":{"code":400"#) && plan.contains("encryptedDataKey"),
+        plan.contains(r#""rejection":{"code":400"#) && plan.contains("encryptedDataKey"),
         "{plan}"
     );
 
@@ -512,7 +512,7 @@ async fn published_id(node: &Node, namespace: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_refused_export_or_search_does_not_look_empty() {
+async fn a_rejected_export_or_search_does_not_look_empty() {
     let (node, admin) = start_as_recorded("an admin").await;
     let ann = user(&node, &admin, "ann", "dev:mine:*", "r").await;
     let publish = format!("{ADMIN}?dataId=a&groupName=g&namespaceId=prod&content=x");
@@ -616,7 +616,7 @@ async fn a_removal_by_ids_stays_in_its_namespace() {
 }
 
 #[tokio::test]
-async fn a_refused_import_is_json_with_the_code_of_nacos() {
+async fn a_rejected_import_is_json_with_the_code_of_nacos() {
     let node = EmbeddedNode::start().await;
     for route in [
         format!("{V1}?import=true"),
@@ -662,7 +662,7 @@ async fn a_route_that_is_not_served_names_its_alternative() {
             404,
             "roster config listeners",
         ),
-        ("GET", "v1/cs/ops/derby", 404, "roster cluster backup"),
+        ("GET", "v1/cs/ops/derby", 404, "roster backup create"),
         ("POST", "v3/admin/cs/config/gray", 404, "betaIps"),
         ("POST", "v3/admin/cs/config?grayName=blue", 400, "betaIps"),
     ] {

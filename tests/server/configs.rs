@@ -95,7 +95,7 @@ async fn a_listener_is_told_of_each_change_and_reads_it() {
 }
 
 #[tokio::test]
-async fn a_refused_publication_changes_nothing() {
+async fn a_rejected_publication_changes_nothing() {
     let node = EmbeddedNode::start_with(|raw| {
         raw.max_config_bytes = Some("1kB".parse().expect("a size"));
         raw.storage_quota = "*=8000".parse().ok();
@@ -184,7 +184,7 @@ async fn http_clients_read_write_and_wait_for_changes() {
 
 /// Nacos 2.5.1 and 3.0.3 take `casMd5` and `betaIps` from headers.
 #[tokio::test]
-async fn what_changes_the_meaning_of_a_write_is_honored_or_refused() {
+async fn what_changes_the_meaning_of_a_write_is_honored_or_rejected() {
     let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     for path in ["v1/cs/configs", "v2/cs/config", "v3/admin/cs/config"] {

@@ -192,7 +192,7 @@ async fn a_page_shows_what_the_api_knows_and_no_markup_of_clients() {
     assert!(
         shown.contains("10.0.0.1:80")
             && shown.contains("Raw-Client:v1")
-            && shown.contains("has it"),
+            && shown.contains("up to date"),
         "{shown}"
     );
     assert!(
@@ -219,7 +219,7 @@ async fn a_page_shows_what_the_api_knows_and_no_markup_of_clients() {
     );
     let (_, shown) = page(&node, "/console/service?service=orders", &[]).await;
     assert!(
-        shown.contains("waits for") && shown.contains("has it"),
+        shown.contains("pending for") && shown.contains("up to date"),
         "{shown}"
     );
     node.stop().await;
@@ -255,7 +255,7 @@ async fn the_history_shows_a_missing_instance_and_who_used_it() {
     ] {
         let (_, shown) = page(&node, &format!("/console/history?{target}"), &[]).await;
         assert!(
-            shown.contains("10.0.0.1:80 of orders is missing since <time datetime="),
+            shown.contains("10.0.0.1:80 of orders has been missing since <time datetime="),
             "{shown}"
         );
         assert!(
@@ -278,7 +278,7 @@ async fn the_history_shows_a_missing_instance_and_who_used_it() {
     for text in ["127.0.0.1", "127.0"] {
         let (_, shown) = page(&node, &format!("/console/services?query={text}"), &[]).await;
         let clients = shown
-            .split_once("Clients that subscribe")
+            .split_once("Subscribed clients")
             .expect("the client")
             .1;
         assert!(clients.contains(">orders</a>"), "{shown}");
@@ -426,9 +426,9 @@ async fn a_visitor_must_log_in_with_the_right_password_on_the_consoles_own_page(
         ("https://evil.example.com", "username=ann&password=pw"),
     ] {
         let headers = [("Origin", origin)];
-        let refused = ask(&node, "POST", "/console/login", &headers, Some(form)).await;
-        assert_eq!(refused.status, 403, "{form} from {origin}");
-        assert_eq!(refused.header("set-cookie"), None, "{form} from {origin}");
+        let rejected = ask(&node, "POST", "/console/login", &headers, Some(form)).await;
+        assert_eq!(rejected.status, 403, "{form} from {origin}");
+        assert_eq!(rejected.header("set-cookie"), None, "{form} from {origin}");
     }
     node.stop().await;
 }

@@ -42,7 +42,7 @@ fn publish(node: &EmbeddedNode, service: &str, count: u32) {
     let service = ServiceKey::new("", "", service).expect("legal");
     runtime
         .handle(Input::Connect("c1".into(), Attributes::default()))
-        .expect("never refused");
+        .expect("never rejected");
     let write = Input::write(
         "c1".into(),
         service,

@@ -65,7 +65,7 @@ async fn users_learn_only_of_services_that_they_may_read() {
 }
 
 #[tokio::test]
-async fn wrong_questions_are_refused_and_an_unknown_instance_is_none() {
+async fn wrong_questions_are_rejected_and_an_unknown_instance_is_none() {
     let node = EmbeddedNode::start().await;
     for query in [
         "port=x",

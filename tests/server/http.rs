@@ -121,7 +121,7 @@ async fn requests_are_counted_by_operation_api_and_status() {
         r#"operation="unknown",api="none",status="5xx""#,
         r#"operation="listServices",api="native",status="2xx""#,
         r#"operation="isReady",api="none",status="2xx""#,
-        r#"operation="refused",api="v1",status="5xx""#,
+        r#"operation="rejected",api="v1",status="5xx""#,
     ] {
         assert!(
             page.contains(&format!("roster_http_requests_total{{{series}}}")),

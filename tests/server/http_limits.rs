@@ -84,7 +84,7 @@ fn in_bounds(took: Duration) {
 }
 
 #[tokio::test]
-async fn bodies_of_more_than_a_mebibyte_are_refused() {
+async fn bodies_of_more_than_a_mebibyte_are_rejected() {
     let node = EmbeddedNode::start().await;
     let form = |bytes: usize| [b"pad=", &b"x".repeat(bytes - 4)[..]].concat();
     assert_eq!(post(&node, FORM, form(BODY_BYTES + 1)).await, 413);
@@ -127,7 +127,7 @@ async fn chunked_bodies_have_the_same_limit() {
     );
     let (mut read, mut write) = socket.split();
     let send = async {
-        // The node may refuse the request before this is sent.
+        // The node may reject the request before this is sent.
         let _ = write
             .write_all(
                 &[
@@ -191,7 +191,7 @@ async fn a_client_that_sends_far_too_much_can_read_the_error() {
 }
 
 #[tokio::test]
-async fn a_client_that_expects_100_continue_is_refused_before_it_sends_the_body() {
+async fn a_client_that_expects_100_continue_is_rejected_before_it_sends_the_body() {
     let node = EmbeddedNode::start().await;
     let length = 4 * BODY_BYTES;
     let head = format!(
@@ -209,7 +209,7 @@ async fn a_client_that_expects_100_continue_is_refused_before_it_sends_the_body(
 }
 
 #[tokio::test]
-async fn too_long_headers_are_refused() {
+async fn too_long_headers_are_rejected() {
     let node = EmbeddedNode::start().await;
     let pad = |bytes: usize| vec![("X-Pad".to_owned(), "x".repeat(bytes))];
     let many = (0..200)
@@ -232,7 +232,7 @@ async fn too_long_headers_are_refused() {
 }
 
 #[tokio::test]
-async fn requests_with_more_than_1000_parameters_are_refused() {
+async fn requests_with_more_than_1000_parameters_are_rejected() {
     let node = EmbeddedNode::start().await;
     let form = |count: usize| "a=1&".repeat(count).into_bytes();
     // Three parameters are in the query.

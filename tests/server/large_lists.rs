@@ -80,11 +80,11 @@ async fn no_client_gets_a_list_above_its_limit() {
     python.client.accepts_gzip = true;
 
     assert_eq!(instances(&subscribe(&java).await), Some(80));
-    let refused = subscribe(&python).await;
-    assert_eq!(refused["resultCode"], 500);
-    assert_eq!(refused["success"], false);
-    assert_eq!(instances(&refused), None);
-    let message = refused["message"].as_str().expect("a message");
+    let rejected = subscribe(&python).await;
+    assert_eq!(rejected["resultCode"], 500);
+    assert_eq!(rejected["success"], false);
+    assert_eq!(instances(&rejected), None);
+    let message = rejected["message"].as_str().expect("a message");
     assert!(
         message
             .contains("this client reads 4194304 at most. Split the service DEFAULT_GROUP@@huge"),
@@ -92,13 +92,13 @@ async fn no_client_gets_a_list_above_its_limit() {
     );
 
     let query = named("huge", json!({"cluster": ""}));
-    let refused = python
+    let rejected = python
         .client
         .call("ServiceQueryRequest", query.clone())
         .await
         .expect("an answer");
     assert_eq!(
-        (refused.kind.as_str(), &refused.body["resultCode"]),
+        (rejected.kind.as_str(), &rejected.body["resultCode"]),
         ("QueryServiceResponse", &500.into())
     );
     let taken = java
@@ -155,13 +155,13 @@ async fn pages_of_names_respect_the_limit_of_the_client() {
         let body = json!({"namespace": "public", "groupName": "g", "pageNo": 1, "pageSize": size});
         python.client.call("ServiceListRequest", body.to_string())
     };
-    let refused = list(3_000).await.expect("an answer");
+    let rejected = list(3_000).await.expect("an answer");
     assert_eq!(
-        (refused.kind.as_str(), &refused.body["resultCode"]),
+        (rejected.kind.as_str(), &rejected.body["resultCode"]),
         ("ServiceListResponse", &500.into())
     );
     assert_eq!(
-        refused.body["serviceNames"],
+        rejected.body["serviceNames"],
         json!([]),
         "the Python SDK needs names also in an error"
     );

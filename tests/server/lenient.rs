@@ -46,8 +46,8 @@ async fn for_a_known_instance_only_the_address_in_a_heartbeat_counts() {
     let service = ("serviceName", "DEFAULT_GROUP@@s");
     for path in ["/v1/ns/instance/beat", "/v2/ns/instance/beat"] {
         for beat in BEATS {
-            let (status, refused) = ask(&node, "PUT", path, &[service, ("beat", beat)]).await;
-            assert_eq!(status, 400, "{beat} registers nothing: {refused}");
+            let (status, rejected) = ask(&node, "PUT", path, &[service, ("beat", beat)]).await;
+            assert_eq!(status, 400, "{beat} registers nothing: {rejected}");
         }
         assert_eq!(hosts(&node, "s").await, 0);
         let instance = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", "80")];

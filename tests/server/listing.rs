@@ -211,10 +211,10 @@ async fn the_console_can_deregister_persistent_instances() {
         let register = "/nacos/v1/ns/instance?serviceName=s&ip=10.0.0.1&port=1&ephemeral=false";
         node.ok("POST", register).await;
         let remove = format!("{path}/instance?serviceName=s&ip=10.0.0.1&port=1");
-        let (status, refused) = node
+        let (status, rejected) = node
             .http("DELETE", &format!("{remove}&ephemeral=true"))
             .await;
-        assert_eq!((status, count().await), (400, Some(1)), "{refused}");
+        assert_eq!((status, count().await), (400, Some(1)), "{rejected}");
         let (status, body) = node.http("DELETE", &format!("{remove}{more}")).await;
         assert_eq!((status, count().await), (200, Some(0)), "{body}");
     }
@@ -225,7 +225,7 @@ async fn the_console_can_deregister_persistent_instances() {
 fn register_all(node: &EmbeddedNode, names: &[String]) {
     let runtime = node.server().connections().runtime();
     let connect = Input::Connect("publisher".into(), Attributes::default());
-    runtime.handle(connect).expect("never refused");
+    runtime.handle(connect).expect("never rejected");
 
     for name in names {
         let service = ServiceKey::new("", "", name).expect("legal");

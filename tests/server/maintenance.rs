@@ -44,8 +44,8 @@ impl<'a> Caller<'a> {
         self.ok("POST", path, Some(body)).await
     }
 
-    /// The reason with which a `POST` is refused.
-    async fn refusal(&self, path: &str, body: &Value) -> Value {
+    /// The reason with which a `POST` is rejected.
+    async fn rejection(&self, path: &str, body: &Value) -> Value {
         let (status, mut answer) = self.send("POST", path, Some(body)).await;
         assert_ne!(status, 200, "{path} {body}: {answer}");
         answer["reason"].take()
@@ -138,12 +138,12 @@ async fn an_address_without_instances_is_drained_only_if_it_has_just_had_one() {
 
     let unknown = json!({"ip": HOST, "port": 82});
     assert_eq!(
-        caller.refusal(DRAIN_ALL, &unknown).await,
+        caller.rejection(DRAIN_ALL, &unknown).await,
         "address-not-found"
     );
     let elsewhere = json!({"namespace": "dev", "ip": HOST, "port": 81});
     assert_eq!(
-        caller.refusal(DRAIN_ALL, &elsewhere).await,
+        caller.rejection(DRAIN_ALL, &elsewhere).await,
         "address-elsewhere"
     );
 
@@ -242,7 +242,7 @@ async fn a_host_in_maintenance_has_no_instance_in_the_lists_of_its_namespace() {
     let enable = json!({"service": "cart", "ip": HOST, "port": 80, "enabled": true});
     let undo = json!({"ip": HOST, "port": 80, "undo": true});
     for (path, body) in [("instances/override", enable), (DRAIN_ALL, undo)] {
-        assert_eq!(caller.refusal(path, &body).await, "host-in-maintenance");
+        assert_eq!(caller.rejection(path, &body).await, "host-in-maintenance");
     }
 
     let explanation = caller.get(&format!("explain?ip={HOST}")).await;
@@ -325,14 +325,15 @@ async fn the_plan_of_a_maintenance_names_each_service_that_is_left_without_an_in
     let path = format!("/roster/v1/{MAINTENANCE}");
     let step = json!({"method": "POST", "path": path, "input": drain_of_host()});
     let plan = caller.post("plans", &json!({"steps": [step]})).await;
-    let warning = |name| {
-        format!("No instance of public:DEFAULT_GROUP:{name} will be left that clients can call.")
-    };
+    let warning = |name| format!("No instance of public:DEFAULT_GROUP:{name} will be available.");
     assert_eq!(
         column(&plan["warnings"], "message"),
         json!([warning("admin"), warning("orders")])
     );
-    assert_eq!(column(&plan["services"], "callableAfter"), json!([0, 1, 0]));
+    assert_eq!(
+        column(&plan["services"], "availableAfter"),
+        json!([0, 1, 0])
+    );
     assert_eq!(caller.count("public", "orders").await, 1);
 
     // The plan stays valid, although the maintenance now ends later.
@@ -357,7 +358,7 @@ async fn a_maintenance_can_be_extended_and_ended_after_its_namespace_has_gone() 
     let end = format!("{MAINTENANCE}?namespace=dev&ip={HOST}");
     caller.ok("DELETE", &end, None).await;
     assert_eq!(
-        caller.refusal(MAINTENANCE, &body).await,
+        caller.rejection(MAINTENANCE, &body).await,
         "namespace-not-found"
     );
     node.stop().await;
@@ -382,7 +383,7 @@ async fn a_wrong_request_begins_no_maintenance() {
     ] {
         let mut body = drain_of_host();
         body[member] = value;
-        assert_eq!(caller.refusal(MAINTENANCE, &body).await, reason, "{body}");
+        assert_eq!(caller.rejection(MAINTENANCE, &body).await, reason, "{body}");
     }
     assert_eq!(caller.get("instances/disabled").await["hosts"], json!([]));
     node.stop().await;
@@ -407,7 +408,7 @@ async fn a_host_needs_its_whole_namespace_and_an_address_each_of_its_services() 
         (&owner, MAINTENANCE, drain_of_host()),
         (&tenant, MAINTENANCE, drain_of_host()),
     ] {
-        assert_eq!(caller.refusal(path, &body).await, "permission-denied");
+        assert_eq!(caller.rejection(path, &body).await, "permission-denied");
     }
     assert_eq!(
         admin.get("instances/disabled").await["instances"],

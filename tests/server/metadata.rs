@@ -62,16 +62,16 @@ async fn all_registrations_accept_long_metadata() {
         ("InstanceRequest", "grpc"),
         ("PersistentInstanceRequest", "persistent"),
     ] {
-        let refused = session
+        let rejected = session
             .client
             .call(kind, request(service, 80, &more).to_string())
             .await
             .expect("an answer");
         assert_eq!(
-            (&refused.body["resultCode"], &refused.body["errorCode"]),
+            (&rejected.body["resultCode"], &rejected.body["errorCode"]),
             (&500.into(), &400.into())
         );
-        let message = refused.body["message"].as_str().expect("a message");
+        let message = rejected.body["message"].as_str().expect("a message");
         assert!(
             message.contains("'Metadata' is illegal, the param length should not exceed 65536"),
             "{message}"

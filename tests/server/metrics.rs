@@ -14,7 +14,7 @@ struct Sample {
     value: f64,
 }
 
-/// All samples of a page. Panics if Prometheus would refuse the page: a series is repeated, a
+/// All samples of a page. Panics if Prometheus would reject the page: a series is repeated, a
 /// series has no type, or the samples of a metric are not together.
 fn samples(page: &str) -> Vec<Sample> {
     let (mut series, mut metrics, mut kind) = (BTreeSet::new(), BTreeSet::new(), ("", ""));
@@ -175,10 +175,10 @@ async fn dashboards_for_nacos_show_requests_by_route_and_result() {
         ("outcome", "SUCCESS"),
         ("exception", "None"),
     ];
-    let refused = [list, ("status", "400"), ("outcome", "CLIENT_ERROR")];
+    let rejected = [list, ("status", "400"), ("outcome", "CLIENT_ERROR")];
     assert_eq!(count(&[list, get]), Some(3.0));
     assert_eq!(count(&succeeded), Some(2.0));
-    assert_eq!(count(&refused), Some(1.0));
+    assert_eq!(count(&rejected), Some(1.0));
     for statistic in ["sum", "max"] {
         let name = format!("http_server_requests_seconds_{statistic}");
         assert!(panel(&all, &name, &[list, get]) > Some(0.0), "{page}");

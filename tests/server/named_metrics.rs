@@ -73,14 +73,18 @@ async fn a_scraper_gets_the_names_that_it_may_read_and_the_same_sums() {
     assert_eq!(series(&page, "roster_configs"), ["2"]);
 
     // A wrong login gets the same as none, but operators hear of it.
-    for (token, is_refusal) in [("", false), ("wrong", true)] {
+    for (token, is_rejection) in [("", false), ("wrong", true)] {
         let page = read(&node, "/metrics", token).await;
         assert!(!page.contains("namespace=") && !page.contains("service="));
         assert_eq!(series(&page, "roster_services"), ["4"]);
         assert_eq!(series(&page, LOSSES), [unnamed(2)]);
 
-        let refusals = read(&node, "/roster/v1/access/refusals", &admin).await;
-        assert_eq!(refusals.contains("listServices"), is_refusal, "{refusals}");
+        let rejections = read(&node, "/roster/v1/access/rejections", &admin).await;
+        assert_eq!(
+            rejections.contains("listServices"),
+            is_rejection,
+            "{rejections}"
+        );
     }
     node.stop().await;
 }
@@ -132,7 +136,7 @@ async fn deregister(provider: &Session, service: &str, instance: &Value) {
     assert_eq!(answer.expect("answered").body["resultCode"], 200);
 }
 
-/// The series of a service in the default namespace that has no callable instance.
+/// The series of a service in the default namespace that has no available instance.
 fn outage(service: &str, subscribed: bool, reason: &str) -> String {
     let place = format!(r#"namespace="public",group="DEFAULT_GROUP",service="{service}""#);
     format!(r#"{{lost="all",subscribed="{subscribed}",reason="{reason}",{place}}} 1"#)

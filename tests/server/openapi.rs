@@ -176,7 +176,7 @@ impl SchemaValidator {
         }
     }
 
-    /// Panics unless the schema at `pointer` accepts `body`, and refuses nonsense.
+    /// Panics unless the schema at `pointer` accepts `body`, and rejects nonsense.
     fn assert_matches(&mut self, pointer: &str, body: &Value, operation: &str) {
         let location = format!("{}#{pointer}", Self::URL);
         let schema = self.compiler.compile(&location, &mut self.schemas);

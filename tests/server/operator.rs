@@ -113,7 +113,7 @@ async fn a_namespace_without_an_id_gets_a_new_one() {
 }
 
 #[tokio::test]
-async fn invalid_names_of_namespaces_are_refused() {
+async fn invalid_names_of_namespaces_are_rejected() {
     let node = EmbeddedNode::start().await;
     let long = |characters: usize| "n".repeat(characters);
     for (query, words) in [
@@ -182,13 +182,13 @@ async fn clients_above_a_limit_are_sent_to_another_node() {
         .await;
     let told: Vec<Value> = sessions.iter().filter_map(reset_to).collect();
     assert_eq!(told, [json!("10.0.0.9")], "one of two clients");
-    let refused = node
+    let rejected = node
         .http(
             "POST",
             "/nacos/v3/admin/core/loader/reloadCurrent?count=1&redirectAddress=nowhere",
         )
         .await;
-    assert_eq!(refused.0, 400, "{}", refused.1);
+    assert_eq!(rejected.0, 400, "{}", rejected.1);
     node.stop().await;
 }
 
@@ -281,7 +281,7 @@ async fn v1_answers_a_wrong_method_like_an_unknown_path() {
 }
 
 #[tokio::test]
-async fn commands_for_the_raft_group_have_an_effect_or_are_refused() {
+async fn commands_for_the_raft_group_have_an_effect_or_are_rejected() {
     let node = EmbeddedNode::start().await;
     let this = format!("127.0.0.1:{}", node.http_port());
     let group = "naming_persistent_service_v2";

@@ -43,7 +43,7 @@ async fn an_override_has_only_what_was_set_and_is_explained_as_inherited() {
     write(&node, "POST", "weight=5").await;
     let answer = node.get("/roster/v1/explain?service=orders").await["answer"].to_string();
     assert!(
-        answer.contains("It inherited what somebody had set on its address before: disabled."),
+        answer.contains("It inherited an earlier override for its address: disabled."),
         "{answer}"
     );
     node.stop().await;

@@ -130,7 +130,7 @@ async fn an_offset_leads_to_a_numbered_page_of_instances() {
 }
 
 #[tokio::test]
-async fn a_wrong_limit_and_the_cursor_of_another_list_are_refused() {
+async fn a_wrong_limit_and_the_cursor_of_another_list_are_rejected() {
     let node = start().await;
     for (list, member) in LISTS {
         let other = if member == "configs" {

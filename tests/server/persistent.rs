@@ -112,27 +112,27 @@ async fn a_service_has_either_ephemeral_or_persistent_instances() {
     let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
     register(&session.client, "kept", 1).await;
-    let refused = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@kept is persistent \
+    let rejected = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@kept is persistent \
                    service, can't register ephemeral instance. ";
     let answer = session
         .client
         .call("InstanceRequest", request("registerInstance", "kept", 2))
         .await;
-    assert_eq!(code(&answer), ("ErrorResponse", 400, refused));
+    assert_eq!(code(&answer), ("ErrorResponse", 400, rejected));
     let (status, body) = node
         .http(
             "POST",
             "/nacos/v1/ns/instance?serviceName=kept&ip=10.7.7.7&port=2",
         )
         .await;
-    assert_eq!((status, body.as_str()), (400, refused));
+    assert_eq!((status, body.as_str()), (400, rejected));
 
     session
         .client
         .call("InstanceRequest", request("registerInstance", "passing", 1))
         .await
         .expect("registers");
-    let refused = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@passing is ephemeral \
+    let rejected = "errCode: 400, errMsg: Current service DEFAULT_GROUP@@passing is ephemeral \
                    service, can't register persistent instance. ";
     let answer = session
         .client
@@ -141,10 +141,10 @@ async fn a_service_has_either_ephemeral_or_persistent_instances() {
             request("registerInstance", "passing", 2),
         )
         .await;
-    assert_eq!(code(&answer), ("ErrorResponse", 400, refused));
+    assert_eq!(code(&answer), ("ErrorResponse", 400, rejected));
     let path = "/nacos/v1/ns/instance?serviceName=passing&ip=10.7.7.7&port=2&ephemeral=false";
     let (status, body) = node.http("POST", path).await;
-    assert_eq!((status, body.as_str()), (400, refused));
+    assert_eq!((status, body.as_str()), (400, rejected));
     node.stop().await;
 }
 
@@ -239,7 +239,7 @@ async fn rosters_own_api_registers_both_kinds() {
     assert_eq!(
         post(json!(true)).await,
         409,
-        "an instance of the other kind is refused"
+        "an instance of the other kind is rejected"
     );
     let (_, list) = node
         .http(

@@ -42,7 +42,7 @@ async fn publish(node: &Node, token: &str, name: &str, content: &str) {
 }
 
 #[tokio::test]
-async fn a_planned_clone_is_refused_after_a_change_of_its_source_or_its_target() {
+async fn a_planned_clone_is_rejected_after_a_change_of_its_source_or_its_target() {
     let node = EmbeddedNode::start().await;
     let content = async || node.get(&format!("{CONTENT}?dataId=prod")).await["content"].take();
     let clone = json!({"dataId": "dev", "toDataId": "prod", "overwrite": true});
@@ -57,7 +57,7 @@ async fn a_planned_clone_is_refused_after_a_change_of_its_source_or_its_target()
     assert_eq!(content().await, "hotfix");
 
     let planned = plan(&node, "", CLONE, &[&clone, &clone]).await;
-    assert!(planned["steps"][1]["changes"][0]["refusalMessage"].is_string());
+    assert!(planned["steps"][1]["changes"][0]["rejectionMessage"].is_string());
     publish(&node, "", "unrelated", "1").await;
     post(&node, "", &tied(CLONE, &planned), &clone).await;
     assert_eq!(content().await, "2");
@@ -102,7 +102,7 @@ async fn a_plan_warns_if_the_protection_threshold_leaves_only_unhealthy_instance
     let drain = json!({"ip": "127.0.0.9", "reason": "new kernel"});
     let plan = plan(&node, "", "/roster/v1/hosts/maintenance", &[&drain]).await;
 
-    assert_eq!(plan["services"][0]["callableAfter"], 1, "{plan}");
+    assert_eq!(plan["services"][0]["availableAfter"], 1, "{plan}");
     assert_eq!(plan["warnings"][0]["kind"], "no-instance-left");
     node.stop().await;
 }
@@ -121,7 +121,7 @@ async fn the_steps_of_a_plan_add_up() {
     let one = plan(&node, "", OVERRIDE, &[&east]).await;
     assert_eq!(one["warnings"], json!([]));
     let both = plan(&node, "", OVERRIDE, &[&east, &west]).await;
-    assert_eq!(both["services"][0]["callableAfter"], 0);
+    assert_eq!(both["services"][0]["availableAfter"], 0);
     assert_eq!(both["warnings"][0]["kind"], "no-instance-left");
 
     // A subscriber of one cluster does not get the instances of the other.
@@ -198,12 +198,12 @@ async fn a_plan_does_not_confirm_a_guess_of_an_unreadable_config() {
 }
 
 #[tokio::test]
-async fn a_plan_refuses_forbidden_and_invalid_steps() {
+async fn a_plan_rejects_forbidden_and_invalid_steps() {
     let (node, admin, writer) = start_with_secrets().await;
     let reader = user(&node, &admin, "reader", "public:*:*", "r").await;
     let trail_before = read(&node, AUDIT, &admin).await;
-    let refusal = async |token: &str, path: &str, input: Value| {
-        plan(&node, token, path, &[&input]).await["steps"][0]["refusal"]["reason"].take()
+    let rejection = async |token: &str, path: &str, input: Value| {
+        plan(&node, token, path, &[&input]).await["steps"][0]["rejection"]["reason"].take()
     };
 
     for (token, path, input) in [
@@ -211,13 +211,13 @@ async fn a_plan_refuses_forbidden_and_invalid_steps() {
         (&writer, CLONE, json!({"dataId": "db", "toDataId": "guess"})),
         (&writer, "/roster/v1/namespaces", json!({"name": "n"})),
     ] {
-        let reason = refusal(token, path, input).await;
+        let reason = rejection(token, path, input).await;
         assert_eq!(reason, "permission-denied", "{path}");
     }
 
-    let without_plan = refusal(&admin, "/roster/v1/access/login", json!({})).await;
+    let without_plan = rejection(&admin, "/roster/v1/access/login", json!({})).await;
     assert_eq!(without_plan, "invalid-request");
-    let misspelled = refusal(&admin, CONTENT, json!({"dataID": "db"})).await;
+    let misspelled = rejection(&admin, CONTENT, json!({"dataID": "db"})).await;
     assert_eq!(misspelled, "unknown-parameter");
 
     assert_eq!(read(&node, AUDIT, &admin).await, trail_before);

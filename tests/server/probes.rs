@@ -203,7 +203,7 @@ async fn an_http_check_needs_the_expected_status() {
     set(json!({"type": "http", "path": "/up", "expectedResponseCode": 204, "intervalMillis": 1_000, "successThreshold": 1})).await;
     until_healthy(&node, "web", port).await;
 
-    // The API of Nacos does not know the pace, so it keeps it.
+    // The API of Nacos does not know the timing, so it keeps it.
     let checker = "%7B%22type%22%3A%22HTTP%22%2C%22path%22%3A%22%2Fgone%22%7D";
     let change = format!(
         "/nacos/v1/ns/cluster?serviceName=web&clusterName=DEFAULT&checkPort=80&\
@@ -256,7 +256,7 @@ async fn a_mysql_check_reads_the_greeting() {
             }
             let head = (packet.len() as u32).to_le_bytes();
             let _ = socket.write_all(&[&head, &packet[..]].concat()).await;
-            // Nobody has told the node a user, so its login is refused.
+            // Nobody has told the node a user, so its login is rejected.
             let mut login = [0; 256];
             if greeting.load(Relaxed) == 1 && socket.read(&mut login).await.is_ok() {
                 let _ = socket
@@ -280,7 +280,7 @@ async fn a_mysql_check_reads_the_greeting() {
 }
 
 #[tokio::test]
-async fn illegal_checks_are_refused() {
+async fn illegal_checks_are_rejected() {
     let node = EmbeddedNode::start().await;
     node.ok("POST", "/nacos/v2/ns/service?serviceName=s&ephemeral=false")
         .await;

@@ -129,7 +129,7 @@ async fn doctor_warns_before_a_namespace_has_no_bytes_left() {
 }
 
 #[tokio::test]
-async fn a_large_health_check_is_refused() {
+async fn a_large_health_check_is_rejected() {
     let node = EmbeddedNode::start().await;
     let register = "/nacos/v1/ns/instance?serviceName=web&ip=127.0.0.1&port=1&ephemeral=false";
     node.ok("POST", register).await;

@@ -79,7 +79,7 @@ async fn plan(node: &Node, token: &str, method: &str, path: &str, input: &Value)
     let path = format!("/roster/v1/access/{path}");
     let request = json!({"steps": [{"method": method, "path": path, "input": input}]});
     let plan = post(node, "/roster/v1/plans", token, &request).await;
-    assert!(plan["steps"][0]["refusal"].is_null(), "{plan}");
+    assert!(plan["steps"][0]["rejection"].is_null(), "{plan}");
     assert!(plan["steps"][0]["changes"][0]["name"].is_string(), "{plan}");
     plan
 }
@@ -114,8 +114,8 @@ async fn a_plan_counts_the_connections_and_instances_that_would_end() {
     ];
     let before = state_hash(&node, &admin).await;
 
-    let all = Some("This ends 3 connections with 2 instances");
-    let providers = Some("This ends 2 connections with 2 instances");
+    let all = Some("This closes 3 connections with 2 instances");
+    let providers = Some("This closes 2 connections with 2 instances");
     let permission = |resource| json!({"role": "of-app", "resource": resource, "action": "rw"});
     let role = |role| json!({"role": role, "user": "app"});
     let grant = json!({"role": "of-app", "namespace": "public", "action": "r", "user": "app"});
@@ -218,7 +218,7 @@ async fn a_plan_counts_programs_over_http_but_no_people() {
     let grant = json!({"role": "of-app", "namespace": "public", "action": "r", "user": "app"});
     for (path, input) in [("password", change), ("grant", grant)] {
         let plan = plan(&node, &admin, "POST", path, &input).await;
-        assert_eq!(each(&plan["warnings"], "kind"), ["refuses-http-clients"]);
+        assert_eq!(each(&plan["warnings"], "kind"), ["rejects-http-clients"]);
         assert_eq!(plan["access"]["httpClients"]["count"], 1);
     }
     node.stop().await;
@@ -333,7 +333,7 @@ const READS_OF_ADMINS: &str = "getDoctorReport checkMigration hasPermission getC
     updateNodes setLookup leaveCluster";
 
 #[test]
-fn old_passwords_are_refused_all_operations_of_admins_that_change_something() {
+fn old_passwords_are_rejected_all_operations_of_admins_that_change_something() {
     for operation in OperationId::ALL {
         let name = operation.name();
         let is_restricted = matches!(operation.need(), Need::Admin | Need::OwnAccount);
@@ -423,7 +423,7 @@ async fn the_console_says_that_it_cannot_end_the_login_of_an_old_password() {
     ];
     let request = HttpRequest::new("POST", "/console/logout").headers(&headers);
     let page = request.to(&node).await.text();
-    assert!(page.contains("could not end it"), "{page}");
+    assert!(page.contains("could not revoke your token"), "{page}");
     node.stop().await;
 }
 
@@ -457,7 +457,7 @@ async fn instances_that_end_with_their_password_are_a_loss_and_a_problem() {
     assert_eq!(incident["severity"], "critical");
     let history = read(&node, "/roster/v1/explain?service=orders", &admin).await;
     assert!(
-        history.contains("The password or the permissions"),
+        history.contains("password or permissions changed"),
         "{history}"
     );
     assert_eq!(problems().await, ["access-lost"]);

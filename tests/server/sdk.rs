@@ -255,7 +255,10 @@ async fn a_persistent_instance_stays_after_its_client_is_gone() {
     let passing = publisher
         .register_instance("store".to_owned(), None, instance(2, "a"))
         .await;
-    assert!(passing.is_err(), "an instance of the other kind is refused");
+    assert!(
+        passing.is_err(),
+        "an instance of the other kind is rejected"
+    );
 
     drop(publisher);
     assert_eq!(all(&watcher, "store", &[]).await, [(1, "a".to_owned())]);

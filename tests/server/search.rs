@@ -29,7 +29,7 @@ async fn services_are_found_by_name_address_and_metadata() {
         let target = format!("/nacos/v1/ns/instance?serviceName={service}&{more}");
         assert_eq!(node.http("POST", &target).await, (200, "ok".into()));
     }
-    let expected = json!({"namespace": "public", "group": "DEFAULT_GROUP", "service": "orders", "instanceCount": 1, "healthyCount": 1, "callableCount": 1,
+    let expected = json!({"namespace": "public", "group": "DEFAULT_GROUP", "service": "orders", "instanceCount": 1, "healthyCount": 1, "readyCount": 1,
         "notCheckedCount": 0,
         "availability": {"availableCount": 1, "protectedCount": 0, "maintenanceCount": 0, "drainedCount": 0,
             "disabledCount": 0, "zeroWeightCount": 0, "unhealthyCount": 0, "failedOverCount": 0},

@@ -189,9 +189,9 @@ async fn a_logout_ends_a_udp_subscription_that_only_acks_have_renewed() {
     let list = format!("{LIST}&udpPort=UDP_PORT&accessToken={token}");
     assert_eq!(subscriber.poll(&node, &list, JAVA).await.0, 200);
 
-    let mut pace = tokio::time::interval(std::time::Duration::from_secs(1));
+    let mut ticker = tokio::time::interval(std::time::Duration::from_secs(1));
     for weight in 1..=35 {
-        pace.tick().await;
+        ticker.tick().await;
         subscriber.acknowledge(&subscriber.receive().await).await;
         let change =
             format!("/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=1&weight={weight}");

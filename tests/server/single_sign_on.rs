@@ -104,7 +104,7 @@ async fn a_token_of_the_provider_goes_wherever_a_token_goes_and_has_the_roles_of
 }
 
 #[tokio::test]
-async fn each_fault_of_a_token_is_refused_with_its_reason() {
+async fn each_fault_of_a_token_is_rejected_with_its_reason() {
     let issuer = Issuer::start().await;
     let (node, _) = start(&issuer).await;
     let claims = issuer.claims("ann", "platform");
@@ -410,8 +410,8 @@ async fn a_display_name_is_shown_next_to_the_identity_and_never_replaces_it() {
         assert!(read("/roster/v1/configs").await.contains(&label));
 
         let takeover = "/v3/auth/user?username=nacos&newPassword=taken-over";
-        let (status, refusal) = ask(&node, "PUT", takeover, &token, None).await;
-        assert!(status == 403 && refusal.contains(&label), "{refusal}");
+        let (status, rejection) = ask(&node, "PUT", takeover, &token, None).await;
+        assert!(status == 403 && rejection.contains(&label), "{rejection}");
     }
 
     let of_local_user = read("/roster/v1/access/audit?user=nacos").await;
@@ -483,8 +483,8 @@ async fn roster_login_keeps_a_token_in_a_private_file_for_one_address_until_the_
     };
 
     fails(&server, "login", "", "name a local user with --user").await;
-    let refusal = "the user or the password is wrong";
-    fails(&server, "login --user nacos", "wrong\n", refusal).await;
+    let rejection = "the user or the password is wrong";
+    fails(&server, "login --user nacos", "wrong\n", rejection).await;
     fails(&server, "user list", "", "run `roster login`").await;
 
     succeeds("login --user nacos", ADMIN, "as nacos").await;

@@ -11,7 +11,7 @@ use crate::support::{
 
 /// The start of the green line that the overview shows instead of incidents.
 const GREEN_LINE: &str = r#"<p class="notice good">"#;
-const LEFT_OUT: &str = "What you may not read is left out.";
+const LEFT_OUT: &str = "Only items that you can read are shown.";
 
 /// Requests a path of the console as a browser whose session has this token.
 async fn visit(node: &Node, target: &str, token: &str) -> HttpAnswer {
@@ -75,7 +75,7 @@ async fn an_open_page_learns_that_its_login_has_ended() {
 
     done(&node, "DELETE", "/nacos/v3/auth/user?username=ann", &admin).await;
 
-    eventually("the session is refused", async || {
+    eventually("the session is rejected", async || {
         visit(&node, SESSION, &ann).await.status == 403
     })
     .await;
@@ -108,7 +108,7 @@ async fn no_overview_is_green_while_a_readable_service_is_dead() {
 
     let shown = page(&node, "/console/", &developer).await;
     assert!(shown.contains(GREEN_LINE), "{shown}");
-    assert!(shown.contains("No service that you may read"), "{shown}");
+    assert!(shown.contains("No service that you can read"), "{shown}");
     node.stop().await;
 }
 
@@ -121,7 +121,7 @@ async fn a_service_that_fails_without_a_loss_ends_the_green_line() {
 
     let shown = until("the page shows the outage", DEADLINE, async || {
         let shown = page(&node, "/console/", &admin).await;
-        shown.contains("nobody can call").then_some(shown)
+        shown.contains("Unavailable services").then_some(shown)
     })
     .await;
     assert!(shown.contains("No service has lost instances"), "{shown}");
@@ -157,15 +157,19 @@ async fn services_that_lose_their_permission_are_one_incident_with_that_cause() 
     let text = incidents[0]["message"].as_str().expect("a sentence");
     assert!(!text.contains(" ;"), "{text}");
     let cause = incidents[0]["causeMessage"].as_str().expect("a cause");
-    assert!(cause.contains("permissions of its user changed"), "{cause}");
-    assert!(page(&node, "/console/", &admin).await.contains(cause));
+    assert!(cause.contains("password or permissions changed"), "{cause}");
+    assert!(
+        page(&node, "/console/", &admin)
+            .await
+            .contains(&cause.replace('\'', "&#39;"))
+    );
     node.stop().await;
 }
 
 #[tokio::test]
 async fn callers_that_a_team_may_not_read_are_not_reported_as_none() {
     const SERVICE: &str = "/console/service?namespace=prod&service=orders";
-    const HIDDEN: &str = "whose services you may not read";
+    const HIDDEN: &str = "no permission to read their services";
     let (node, admin) = start_with_prod().await;
     let team = user(&node, &admin, "team", "prod:*:*", "r").await;
     let shown = page(&node, SERVICE, &team).await;
@@ -235,13 +239,13 @@ async fn each_report_says_whether_permissions_may_have_shortened_it() {
     }
 
     let configs = page(&node, "/console/configs?namespace=prod", &guest).await;
-    assert!(configs.contains("that you may read"), "{configs}");
+    assert!(configs.contains("that you can read"), "{configs}");
     for (words, expected) in [
-        ("explain 10.0.0.1", "of a service that you may read is"),
-        ("service losses", "No service that you may read has"),
+        ("explain 10.0.0.1", "of a service that you can read is"),
+        ("service losses", "No service that you can read has"),
         ("service search orders", LEFT_OUT),
         ("instance unhealthy", LEFT_OUT),
-        ("config list -n prod --group g", "that you may read"),
+        ("config list -n prod --group g", "that you can read"),
         ("config list -n prod first", "permission"),
     ] {
         let said = run_as(&node, "guest", words).await;

@@ -26,7 +26,7 @@ async fn connect(
 }
 
 /// Sends a request and returns the whole response. The client may notice only now that the node
-/// refused it.
+/// rejected it.
 async fn ask(connector: &TlsConnector, port: u16) -> io::Result<String> {
     let mut stream = connect(connector, port, "127.0.0.1").await?;
     stream
@@ -128,7 +128,7 @@ async fn a_port_for_tls_only_tells_http_clients_to_use_https() {
         client
             .call("ServerCheckRequest", "{}")
             .await
-            .expect_err("gRPC without TLS is refused");
+            .expect_err("gRPC without TLS is rejected");
     }
     assert!(
         ask(&certificates.client(None, &[]), node.http_port())

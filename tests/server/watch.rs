@@ -188,8 +188,8 @@ async fn a_watch_needs_a_login_over_both_protocols() {
     let_ann_read(&node, &admin, "bills").await;
 
     assert_eq!(node.http("GET", "/roster/v1/watch").await.0, 401);
-    let refused = over_grpc(&node, "", "").await.expect_err("no login");
-    assert_eq!(refused.code(), tonic::Code::Unauthenticated);
+    let rejected = over_grpc(&node, "", "").await.expect_err("no login");
+    assert_eq!(rejected.code(), tonic::Code::Unauthenticated);
 
     let mut events = over_grpc(&node, "", &ann).await.expect("authorized");
     let mut services = Vec::new();
@@ -272,7 +272,7 @@ async fn grpc_has_the_same_events_and_revisions() {
     assert_eq!(update.settings, None);
     assert_eq!(update.removed, [address]);
 
-    let refused = over_grpc(&node, "x", "").await.expect_err("no revision");
-    assert_eq!(refused.code(), tonic::Code::InvalidArgument);
+    let rejected = over_grpc(&node, "x", "").await.expect_err("no revision");
+    assert_eq!(rejected.code(), tonic::Code::InvalidArgument);
     node.stop().await;
 }

@@ -144,7 +144,7 @@ async fn a_grpc_client_is_led_from_the_name_to_the_instances() {
 }
 
 #[tokio::test]
-async fn a_refusal_can_ask_for_another_name() {
+async fn a_rejection_can_ask_for_another_name() {
     let node = EmbeddedNode::start().await;
     register(&node, 80, "").await;
     let mut stream = Stream::open(&node, None).await.expect("open");
@@ -261,7 +261,7 @@ async fn try_stream(node: &Node, request: &DiscoveryRequest) -> (Stream, Code) {
     let first = tokio::time::timeout(DEADLINE, stream.responses.message()).await;
     let code = first
         .expect("in time")
-        .map_or_else(|refusal| refusal.code(), |_| Code::Ok);
+        .map_or_else(|rejection| rejection.code(), |_| Code::Ok);
     (stream, code)
 }
 

@@ -1,11 +1,11 @@
-//! Tests of the checkers: each deadline fails if nodes miss it by a few seconds, and an excuse
+//! Tests of the checkers: each deadline fails if nodes miss it by a few seconds, and an exemption
 //! does not cover a case that is only similar to its own.
 
 use crate::{
     client::Kind,
     deliberate_bug::DeliberateBug,
     event::{MILLI, Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     plan::{Act, Fault, Plan, SETTLES},
     run,
     scenarios::short_plan,
@@ -53,15 +53,15 @@ fn assert_found(plan: &Plan, bug: DeliberateBug, property: &str) {
     assert!(failure.starts_with(property), "{failure}");
 }
 
-/// Asserts that correct nodes pass, and need this excuse for that.
+/// Asserts that correct nodes pass, and need this exemption for that.
 #[track_caller]
-fn assert_excused(plan: &Plan, excuse: Excuse) {
+fn assert_exempt(plan: &Plan, exemption: Exemption) {
     let outcome = run::run(plan);
     assert_eq!(outcome.failure, None);
     assert!(
-        outcome.excuses.contains_key(&excuse),
+        outcome.exemptions.contains_key(&exemption),
         "{:?}",
-        outcome.excuses
+        outcome.exemptions
     );
 }
 
@@ -124,13 +124,13 @@ fn reset_after_move(kind: Kind) -> Plan {
 
 /// Rust has registered again by then, so the reset looks like its death.
 #[test]
-fn a_lone_reset_after_a_move_excuses_a_gap() {
-    assert_excused(&reset_after_move(Kind::Rust), Excuse::LoneReset);
+fn a_lone_reset_after_a_move_exempts_a_gap() {
+    assert_exempt(&reset_after_move(Kind::Rust), Exemption::LoneReset);
 }
 
 /// Python has not registered again, so its instance still has the lease of the first connection.
 #[test]
-fn the_reset_of_a_connection_that_published_nothing_excuses_no_gap() {
+fn the_reset_of_a_connection_that_published_nothing_exempts_no_gap() {
     let plan = reset_after_move(Kind::Python);
     assert_found(&plan, DeliberateBug::ShortLease, "nothing-vanishes");
 }

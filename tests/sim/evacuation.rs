@@ -49,7 +49,7 @@ fn seeds() -> Range<u64> {
 }
 
 /// Runs the rest of a plan. Returns whether `hosts` have listed all living providers as healthy
-/// from the time `from` on. No excuse counts here.
+/// from the time `from` on. No exemption counts here.
 fn lists_all(world: &mut World, hosts: Range<usize>, from: Micros) -> bool {
     for at in (from..world.plan.ends_at).step_by(SECOND as usize / 4) {
         world.run_until(at);

@@ -163,7 +163,7 @@ pub enum AtClient {
     Opened {
         connection: u64,
     },
-    Refused {
+    Rejected {
         connection: u64,
     },
     Lost {

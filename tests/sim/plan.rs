@@ -170,7 +170,7 @@ pub enum Theme {
 }
 
 impl Theme {
-    /// Whether the end of a lease is no excuse for a missing instance.
+    /// Whether the end of a lease is no exemption for a missing instance.
     pub fn ignores_leases(self) -> bool {
         matches!(self, Self::Everyday | Self::Pair)
     }

@@ -13,7 +13,7 @@ use indicatif::{ProgressBar, ProgressStyle};
 use crate::{
     deliberate_bug::DeliberateBug,
     event::SECOND,
-    excuse::{ExcuseCounts, ExcuseTotals},
+    exemption::{ExemptionCounts, ExemptionTotals},
     plan::Plan,
     properties::Moves,
     shrink::shrink,
@@ -30,7 +30,7 @@ pub struct Outcome {
     /// How many messages the nodes sent to each other.
     pub messages: u64,
     pub trace: Vec<String>,
-    pub excuses: ExcuseCounts,
+    pub exemptions: ExemptionCounts,
     pub moves: Moves,
 }
 
@@ -83,7 +83,7 @@ pub fn drive(plan: &Plan, mut world: World, steps: impl FnOnce(&mut World)) -> O
         cluster_seconds: simulated * plan.skews.len() as u64,
         messages: world.network.sent,
         trace: world.trace.take().unwrap_or_default(),
-        excuses: world.excuses.take(),
+        exemptions: world.exemptions.take(),
         moves: world.properties.watchers.moves,
     }
 }
@@ -92,7 +92,7 @@ pub fn drive(plan: &Plan, mut world: World, steps: impl FnOnce(&mut World)) -> O
 pub struct Summary {
     pub failures: Vec<(u64, String)>,
     pub text: String,
-    pub excuses: ExcuseTotals,
+    pub exemptions: ExemptionTotals,
     pub moves: Moves,
 }
 
@@ -113,11 +113,11 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     let mut seconds = 0;
     let mut failures = Vec::new();
     let mut moves = Moves::default();
-    let mut excuses = ExcuseTotals::default();
+    let mut exemptions = ExemptionTotals::default();
     for (seed, outcome) in outcomes {
         seconds += outcome.cluster_seconds;
         moves.add(outcome.moves);
-        excuses.add(&outcome.excuses);
+        exemptions.add(&outcome.exemptions);
         failures.extend(outcome.failure.map(|failure| (seed, failure)));
     }
 
@@ -130,7 +130,7 @@ pub fn run_many(plan: fn(u64) -> Plan, from: u64, count: u64) -> Summary {
     Summary {
         failures,
         text,
-        excuses,
+        exemptions,
         moves,
     }
 }

@@ -166,7 +166,7 @@ impl World {
     fn open(&mut self, host: usize, client: usize, connection: u64) {
         let after = self.clients[client].delay();
         if !self.hosts[host].serves() {
-            self.later_at_client(after, client, AtClient::Refused { connection });
+            self.later_at_client(after, client, AtClient::Rejected { connection });
             return;
         }
 
@@ -236,7 +236,7 @@ impl World {
         self.oracle.observe_answers(&id, true, self.now);
         let input = session_input(id.clone(), client, request);
         let answer = match self.feed(host, input) {
-            Some(Ok(Reply::InDoubt(_))) => {
+            Some(Ok(Reply::Unverified(_))) => {
                 self.session(host, connection)
                     .into_iter()
                     .for_each(|session| session.waiting.push(request.clone()));

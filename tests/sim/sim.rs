@@ -13,7 +13,7 @@ mod databases;
 mod deliberate_bug;
 mod evacuation;
 mod event;
-mod excuse;
+mod exemption;
 mod exhaustive;
 mod faults;
 mod forwarding;
@@ -22,7 +22,7 @@ mod idle_scan;
 mod large_clusters;
 mod membership;
 mod names;
-mod needed_excuses;
+mod needed_exemptions;
 mod network;
 mod oracle;
 mod origins;
@@ -98,7 +98,7 @@ fn sweep(plan: fn(u64) -> Plan, from: u64, count: u64) {
     for (seed, _) in summary.failures.iter().take(EXPLAINED) {
         println!("\n{}", run::explain(&plan(*seed)));
     }
-    println!("{}", summary.excuses);
+    println!("{}", summary.exemptions);
     println!("{}", summary.text);
     let Moves { all, anew } = summary.moves;
     println!("watchers went to another node {all} times, and had to begin anew {anew} times");
@@ -191,7 +191,7 @@ fn replay() {
     for line in &outcome.trace {
         println!("{line}");
     }
-    println!("excuses: {:?}", outcome.excuses);
+    println!("exemptions: {:?}", outcome.exemptions);
 
     assert_eq!(outcome.failure, None, "seed {seed}");
 }

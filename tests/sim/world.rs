@@ -14,7 +14,7 @@ use crate::{
     databases::Databases,
     deliberate_bug::{DeliberateBug, SentStates},
     event::{AtClient, AtHost, Event, List, MILLI, Micros, SECOND},
-    excuse::{Excuse, ExcuseCounts},
+    exemption::{Exemption, ExemptionCounts},
     host::{DUTY_PERIOD, Host},
     network::Network,
     oracle::Oracle,
@@ -47,9 +47,9 @@ pub struct World {
     pub trace: Option<Vec<String>>,
     pub failure: Option<String>,
     /// In a cell, because most checkers only read the world.
-    pub excuses: RefCell<ExcuseCounts>,
-    /// An excuse that the checkers must not accept in this run.
-    pub denied_excuse: Option<Excuse>,
+    pub exemptions: RefCell<ExemptionCounts>,
+    /// An exemption that the checkers must not accept in this run.
+    pub denied_exemption: Option<Exemption>,
     /// The deliberate bug of all nodes, if there is one.
     pub bug: Option<DeliberateBug>,
     /// The sent publications, for bugs that need them.
@@ -109,8 +109,8 @@ impl World {
             committed: Vec::new(),
             trace: None,
             failure: None,
-            excuses: RefCell::default(),
-            denied_excuse: None,
+            exemptions: RefCell::default(),
+            denied_exemption: None,
             bug: None,
             sent_states: SentStates::new(),
             outputs: Vec::new(),

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Node, NodeProcess, eventually, leader,
-    publish_with_retries, run_at, run_cluster, same_state, until, wait_for_voters,
+    publish_with_retries, run_at, run_backup, same_state, until, wait_for_voters,
 };
 
 /// What [`make_changes`] leaves in the trail for good: each operation with its target.
@@ -40,7 +40,7 @@ fn find<'a>(report: &'a Value, operation: &str, target: &str) -> Vec<&'a Value> 
         .collect()
 }
 
-/// Makes the changes in [`ACCEPTED`], and one request that is refused.
+/// Makes the changes in [`ACCEPTED`], and one request that is rejected.
 async fn make_changes(node: &NodeProcess) {
     publish_with_retries(node, "over-http", "hidden-content").await;
     for change in [
@@ -150,7 +150,7 @@ async fn a_restart_loses_nothing_and_a_restored_backup_has_the_accepted_changes(
     make_changes(&node).await;
     let backup = dir.path().join("backup");
     let backup = backup.to_str().expect("a text");
-    run_cluster(&["backup", backup, "--server", &node.address]).expect("a backup");
+    run_backup(&["create", backup, "--server", &node.address]).expect("a backup");
 
     node.kill();
     node.start_again();
@@ -161,7 +161,7 @@ async fn a_restart_loses_nothing_and_a_restored_backup_has_the_accepted_changes(
     fs::remove_dir_all(&node.launch.data).expect("its data");
     let data = node.launch.data.to_str().expect("a text");
     let address = &node.address;
-    run_cluster(&["restore", backup, "--data", data, "--advertise", address]).expect("restored");
+    run_backup(&["restore", backup, "--data", data, "--advertise", address]).expect("restored");
     node.start_again();
 
     let has_records = |report: &Value| !find(report, "createUser", "user alice").is_empty();

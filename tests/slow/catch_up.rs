@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use crate::support::{Cluster, LONG_WRITE_TIMEOUT, eventually, leader};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lagging_node_catches_up_before_it_refuses_or_lists() {
+async fn a_lagging_node_catches_up_before_it_rejects_or_lists() {
     let (cluster, links) = Cluster::start_linked_with(LONG_WRITE_TIMEOUT).await;
     let first = leader(&cluster.nodes).await;
     let second = (first + 1) % 3;

@@ -27,7 +27,7 @@ async fn a_running_cluster_changes_its_secret_and_then_moves_to_certificates() {
         ),
         (files.clone(), "--peer-secret new"),
     ];
-    for (version, (settings, refused)) in (1..).zip(rounds) {
+    for (version, (settings, rejected)) in (1..).zip(rounds) {
         same_state(&cluster.all(), DEADLINE).await;
         for number in 0..3 {
             cluster.nodes[number].stop().await;
@@ -44,13 +44,13 @@ async fn a_running_cluster_changes_its_secret_and_then_moves_to_certificates() {
         last.stop().await;
         let (logged, settings) = (
             last.log().len(),
-            std::mem::replace(&mut last.launch.more, words(refused)),
+            std::mem::replace(&mut last.launch.more, words(rejected)),
         );
         last.start_again();
         let is_refused = |log: &str| {
-            log.contains("differs from that of this node") || log.contains("uses TLS and the other")
+            log.contains("differs from this node's") || log.contains("uses TLS and the other")
         };
-        eventually("other credentials are refused", async || {
+        eventually("other credentials are rejected", async || {
             is_refused(&last.log()[logged..])
         })
         .await;

@@ -88,7 +88,7 @@ async fn wait_for_links(node: &Node, count: usize) {
 async fn a_subscriber_at_a_cut_off_node_loses_no_living_instance() {
     let _shared = MACHINE.read().await;
     let (mut cluster, links) = Cluster::start_linked().await;
-    // A node refuses some queries while it joins the Raft group.
+    // A node rejects some queries while it joins the Raft group.
     for node in &cluster.nodes {
         until("the node votes", DEADLINE, async || {
             group(node)

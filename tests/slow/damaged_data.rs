@@ -57,12 +57,12 @@ async fn node_with_configs(dir: &Path) -> NodeProcess {
     node
 }
 
-/// Starts a node. Returns its number of configs, or why it refuses.
+/// Starts a node. Returns its number of configs, or why it rejects.
 async fn start_and_count(node: &mut NodeProcess) -> Result<usize, String> {
     let logged = node.log().len();
     node.start_again();
     // The store gives a damaged database a minute to open.
-    until("the node serves or refuses", 4 * DEADLINE, async || {
+    until("the node serves or rejects", 4 * DEADLINE, async || {
         if node.has_ended().is_some() {
             return Some(Err(node.log()[logged..].to_owned()));
         }
@@ -133,7 +133,7 @@ async fn after_a_crash_damage_is_noticed_and_recover_saves_the_rest() {
     node.kill();
     damage_value(&node, "name-30-");
     node.launch.more = vec!["--auth".into(), "on".into()];
-    let why = start_and_count(&mut node).await.expect_err("refuses");
+    let why = start_and_count(&mut node).await.expect_err("rejects");
     assert!(
         why.contains("may be the only copy") && !why.contains("remove"),
         "{why}"
@@ -287,7 +287,7 @@ async fn a_node_whose_data_differs_from_the_majority_stops_serving_and_keeps_it(
         );
         let file = away.launch.data.with_extension("backup");
         assert!(
-            run_cluster(&["backup", path(&file), "--server", &away.address])
+            run_backup(&["create", path(&file), "--server", &away.address])
                 .expect("has its copy")
                 .contains("warning")
         );
@@ -331,9 +331,9 @@ async fn a_node_with_a_full_disk_or_a_damaged_store_serves_current_data() {
     .await;
     assert_eq!(read(&broken.address, "ledger", 1).await, Ok(Some(1)));
     let file = dir.path().join("backup");
-    run_cluster(&["backup", path(&file), "--server", &broken.address]).expect("needs no disk");
+    run_backup(&["create", path(&file), "--server", &broken.address]).expect("needs no disk");
     assert!(
-        run_cluster(&["check-backup", path(&file)])
+        run_backup(&["check", path(&file)])
             .expect("is intact")
             .contains("2 configs")
     );

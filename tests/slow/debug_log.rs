@@ -157,7 +157,7 @@ impl GrpcClient {
     }
 }
 
-/// Writes and reads a config over both protocols, and sends requests that are refused.
+/// Writes and reads a config over both protocols, and sends requests that are rejected.
 async fn use_configs(node: &Node, client: &GrpcClient) {
     let token = &client.token;
     let target = format!("/nacos/v1/cs/configs?dataId=app&group=shop&accessToken={token}");

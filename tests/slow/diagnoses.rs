@@ -32,11 +32,11 @@ impl Shop {
         let node = &cluster.nodes[0];
         let admin_token = log_in(node, "nacos", "long-enough").await;
 
-        let bob_password = new_password(node, "user add bob");
+        let bob_password = new_password(node, "user create bob");
         for words in [
-            "namespace add prod",
-            "namespace add dev",
-            "namespace add vault",
+            "namespace create prod",
+            "namespace create dev",
+            "namespace create vault",
             "role assign developers bob",
             "role grant developers prod:*:* r",
             "role grant developers dev:*:* r",
@@ -115,8 +115,8 @@ impl Shop {
             .expect("a page")
     }
 
-    /// Waits until the first line of `explain` and the first paragraph of the page have these texts,
-    /// in this order.
+    /// Waits until the first line of `explain` and the first paragraph of the page have these
+    /// texts, in this order.
     async fn check_first(&self, service: &str, texts: &[&str]) {
         let what = format!("{service} is explained by {texts:?}");
         eventually(&what, async || {

@@ -16,8 +16,8 @@ use serde_json::json;
 
 use crate::support::{
     Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, NodeProcess, eventually, group,
-    has_config, path, publish_with_retries, random_text, roster, run_cluster, run_command,
-    same_state, until,
+    has_config, path, publish_with_retries, random_text, roster, run_backup, run_cluster,
+    run_command, same_state, until,
 };
 
 /// The content and the time of change of all files below a directory.
@@ -114,7 +114,7 @@ fn status(node: &Node) -> Result<String, String> {
 }
 
 fn back_up(node: &Node, file: &Path) {
-    run_cluster(&["backup", path(file), "--server", &node.address]).expect("copies");
+    run_backup(&["create", path(file), "--server", &node.address]).expect("copies");
 }
 
 /// Restores a backup into the data directory of a node that is yet to start.
@@ -130,7 +130,7 @@ fn restore(file: &Path, launch: &Launch, keys: Option<&Path>) -> Result<String, 
     if let Some(keys) = keys {
         arguments.extend(["--encryption-key-file", path(keys)]);
     }
-    run_cluster(&arguments)
+    run_backup(&arguments)
 }
 
 async fn write_snapshot(node: &Node) {
@@ -145,7 +145,7 @@ async fn write_snapshot(node: &Node) {
 }
 
 /// Starts a node that must refuse to start, and must leave its data as it is. Returns its error.
-async fn refusal(launch: Launch) -> String {
+async fn rejection(launch: Launch) -> String {
     let before = files(&launch.data);
     let mut node = NodeProcess::start(launch);
     assert!(
@@ -226,35 +226,35 @@ async fn a_running_cluster_is_encrypted_and_rotated_node_by_node_until_no_file_h
     // A scheduled backup does not count without the key.
     let dir = root.join("scheduled");
     let schedule = [
-        "backup",
+        "create",
         path(&dir),
         "--keep=1",
         "--server",
         &cluster.nodes[0].address,
     ];
 
-    let refused = run_cluster(&schedule).expect_err("cannot be checked without the key");
-    assert!(refused.contains("does not count"), "{refused}");
+    let rejected = run_backup(&schedule).expect_err("cannot be checked without the key");
+    assert!(rejected.contains("does not count"), "{rejected}");
 
     // The old backup needs the old key.
     let check = [
-        "check-backup",
+        "check",
         path(&old_backup),
         "--encryption-key-file",
         path(&keys),
     ];
-    let contents = run_cluster(&check).expect("the ring has its key");
+    let contents = run_backup(&check).expect("the ring has its key");
     let encrypted = format!("encrypted with the key {old_key}");
     assert!(contents.contains(&encrypted), "{contents}");
 
     drop_old_keys(&keys);
-    let refused = run_cluster(&check).expect_err("its key is gone");
-    assert!(refused.contains(&old_key), "{refused}");
+    let rejected = run_backup(&check).expect_err("its key is gone");
+    assert!(rejected.contains(&old_key), "{rejected}");
 
     // A restore needs the key, and encrypts the restored data.
     let launch = Launch::single(new_backup.with_file_name("restored"));
-    let refused = restore(&new_backup, &launch, None).expect_err("needs the key");
-    assert!(refused.contains(&new_key), "{refused}");
+    let rejected = restore(&new_backup, &launch, None).expect_err("needs the key");
+    assert!(rejected.contains(&new_key), "{rejected}");
 
     restore(&new_backup, &launch, Some(&keys)).expect("restores");
     assert_in_no_file(&launch.data, &secrets.current);
@@ -376,7 +376,7 @@ async fn a_rotation_without_room_keeps_the_old_key_and_the_vote() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_key_file_without_the_key_in_use_is_refused_while_the_node_runs() {
+async fn a_key_file_without_the_key_in_use_is_rejected_while_the_node_runs() {
     let dir = tempfile::tempdir().expect("a directory");
     let keys = dir.path().join("keys");
     let id = add_key(&keys);
@@ -409,23 +409,23 @@ async fn a_key_file_without_the_key_in_use_is_refused_while_the_node_runs() {
     ok_to_stop("2m").expect("has the key");
 
     drop_old_keys(&keys);
-    let refusal = format!("is encrypted with the key {id}");
-    assert!(check().expect_err("lacks the key").contains(&refusal));
+    let rejection = format!("is encrypted with the key {id}");
+    assert!(check().expect_err("lacks the key").contains(&rejection));
     eventually("ok-to-stop names the key", async || {
         ok_to_stop("0s")
             .expect_err("lacks the key")
-            .contains(&refusal)
+            .contains(&rejection)
     })
     .await;
     eventually("doctor names the key", async || {
         let report = run_command(roster().args(["doctor", "--server", &other.address]));
-        report.is_err_and(|printed| printed.contains("could not start again"))
+        report.is_err_and(|printed| printed.contains("would fail to restart"))
     })
     .await;
 
     node.signal(Signal::HUP);
-    eventually("the reload is refused", async || {
-        node.log().contains(&refusal)
+    eventually("the reload is rejected", async || {
+        node.log().contains(&rejection)
     })
     .await;
 }
@@ -446,14 +446,14 @@ async fn a_start_with_a_wrong_key_changes_nothing() {
     run(with_keys(plain.clone(), &keys)).await;
 
     for wrong in [plain.clone(), with_keys(plain.clone(), &other)] {
-        let error = refusal(wrong).await;
+        let error = rejection(wrong).await;
         assert!(
             error.contains(&format!("is encrypted with the key {id}")),
             "{error}"
         );
     }
     assert!(
-        refusal(with_keys(plain, &dir.path().join("missing")))
+        rejection(with_keys(plain, &dir.path().join("missing")))
             .await
             .contains("cannot access the key file")
     );
@@ -563,9 +563,9 @@ async fn a_node_without_a_key_joins_only_if_its_operator_says_so() {
         plain.log().contains("has no key")
     })
     .await;
-    let refused = run_cluster(&["add", &plain.address, "--server", &encrypted.address])
-        .expect_err("the leader refuses it too");
-    assert!(refused.contains("encryption_key_file"), "{refused}");
+    let rejected = run_cluster(&["add", &plain.address, "--server", &encrypted.address])
+        .expect_err("the leader rejects it too");
+    assert!(rejected.contains("encryption_key_file"), "{rejected}");
     assert_in_no_file(dir.path(), &secret);
 
     plain.kill();
@@ -598,14 +598,14 @@ async fn resetting_an_admin_needs_the_key() {
     };
 
     for key_file in [None, Some(&other_keys)] {
-        let error = reset(key_file).expect_err("refused");
+        let error = reset(key_file).expect_err("rejected");
         assert!(error.contains("--encryption-key-file"), "{error}");
     }
 
     // Whoever can write the directory does not need the command.
     let forged = json!(roster_model::User::new("intruder", "a hash")).to_string();
     fs::write(node.launch.data.join("raft/admin-reset"), forged).expect("written");
-    eventually("the node refuses the request", async || {
+    eventually("the node rejects the request", async || {
         node.log().contains("without this node's encryption key")
     })
     .await;

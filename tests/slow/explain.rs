@@ -68,7 +68,7 @@ async fn all_blame(nodes: &[&NodeProcess], service: &str, cause: &str, words: &s
                 .iter()
                 .rfind(|event| event["event"] == "ended")?;
             let answer = last["answer"][0].as_str()?;
-            let is_told = answer.contains("is missing since") && answer.contains(words);
+            let is_told = answer.contains("has been missing since") && answer.contains(words);
             (end["cause"] == cause && is_told).then_some(())
         };
         let what = format!("{} blames {cause} for the end of {service}", node.address);

@@ -56,7 +56,7 @@ async fn all_nodes_count_the_same_or_name_the_node_that_is_missing() {
     .await;
     for page in ["", "service?service=orders", "services?query=127"] {
         let html = node.ok("GET", &format!("/console/{page}")).await;
-        assert!(html.contains("so their part is missing"), "{page}");
+        assert!(html.contains("so their data is missing"), "{page}");
     }
 }
 

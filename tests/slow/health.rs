@@ -38,7 +38,7 @@ fn status(node: &Node) -> Result<String, String> {
     run_cluster(&["status", "--server", &node.address])
 }
 
-/// Waits until `roster cluster status` succeeds and begins with `start`.
+/// Waits until `roster status` succeeds and begins with `start`.
 async fn wait_for_status(node: &Node, start: &str) {
     eventually(start, async || {
         status(node).is_ok_and(|printed| printed.starts_with(start))
@@ -71,8 +71,8 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
     };
     wait_for_status(survivor, "healthy: survives 1 more failure\n").await;
     ok_to_stop(survivor, &third.address, "30s").expect("all are healthy");
-    let refusal = ok_to_stop(survivor, "127.0.0.1:1", "1h").expect_err("does not wait");
-    assert!(refusal.contains("not a member"), "{refusal}");
+    let rejection = ok_to_stop(survivor, "127.0.0.1:1", "1h").expect_err("does not wait");
+    assert!(rejection.contains("not a member"), "{rejection}");
 
     // The command must not rely on the failure detector, which needs seconds.
     third.kill();

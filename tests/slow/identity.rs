@@ -54,7 +54,7 @@ async fn waits_because(node: &Node, words: &str) {
     .await;
 }
 
-async fn assert_refuses(node: &Node, kind: &str) {
+async fn assert_rejects(node: &Node, kind: &str) {
     has_problem(node, kind).await;
     eventually("it is out of service", async || {
         !node.is_ready().await && config(node, "app").await.0 == 503
@@ -114,7 +114,7 @@ async fn old_machines_that_start_empty_do_not_stop_the_cluster_that_has_moved() 
     leader(&old.nodes).await;
     moved.iter_mut().for_each(NodeProcess::start_again);
     for node in &old.nodes {
-        assert_refuses(node, "separate-cluster").await;
+        assert_rejects(node, "separate-cluster").await;
     }
     for node in &moved {
         has_problem(node, "foreign-nodes").await;
@@ -155,7 +155,7 @@ async fn an_old_node_yields_to_the_recovered_group_while_it_has_no_quorum() {
     publish_with_retries(recovered, "app", "recovered").await;
 
     second.start_again();
-    assert_refuses(second, "separate-cluster").await;
+    assert_rejects(second, "separate-cluster").await;
     has_problem(recovered, "foreign-nodes").await;
 
     // Now both groups have a quorum and data.
@@ -164,7 +164,7 @@ async fn an_old_node_yields_to_the_recovered_group_while_it_has_no_quorum() {
     has_config(second, "app", "first").await;
 
     third.kill();
-    assert_refuses(second, "separate-cluster").await;
+    assert_rejects(second, "separate-cluster").await;
     has_config(recovered, "app", "recovered").await;
     assert_undisturbed(recovered).await;
 }
@@ -182,7 +182,7 @@ async fn neither_a_copied_directory_nor_its_recovery_disturbs_the_cluster() {
     provider.register("orders", 1).await;
 
     let mut copy = NodeProcess::start_in(data, Some(&cluster.addresses()));
-    assert_refuses(&copy, "wrong-address").await;
+    assert_rejects(&copy, "wrong-address").await;
     provider.register("later", 2).await;
     all_show(&cluster.all(), "later", &Ports::from([2]), DEADLINE).await;
 
@@ -288,6 +288,6 @@ async fn a_non_voter_joins_again_after_its_eviction_and_at_a_new_address() {
             .is_some_and(|raft| !raft["members"].to_string().contains(&moved.address))
     })
     .await;
-    assert_refuses(&misplaced, "wrong-address").await;
+    assert_rejects(&misplaced, "wrong-address").await;
     assert_eq!(voters(&cluster.nodes[0]).await, Some(3));
 }

@@ -143,8 +143,8 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     says(one, disable, &["enabled was true, and is false"]).await;
 
     let changes = [
-        "Somebody at 127.0.0.1 changed the weight from 2 to 100.",
-        "Somebody at 127.0.0.1 disabled it.",
+        "Someone at 127.0.0.1 changed the weight from 2 to 100.",
+        "Someone at 127.0.0.1 disabled it.",
     ];
     says(other, "explain orders", &changes).await;
     says(one, "instance list orders", &["STATE", "true disabled"]).await;
@@ -157,7 +157,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     says(one, "instance register orders 127.0.0.5:80 --weight 3", &[]).await;
     says(one, "instance list orders", &["DEFAULT 3.0"]).await;
 
-    // Wrong changes are refused.
+    // Wrong changes are rejected.
     for (words, error) in [
         ("instance set-weight orders 127.0.0.6:80 1", "no instance"),
         (
@@ -169,12 +169,12 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
         assert!(!succeeded && said.contains(error), "{said}");
     }
 
-    // The audit trail has the changes and the refusals.
+    // The audit trail has the changes and the rejections.
     says(one, "instance drain orders 127.0.0.5:80 --undo", &[]).await;
 
     let entries = [
         "naming/orders 127.0.0.5:80 200 weight: 2.0 -> 100.0",
-        "400 refused",
+        "400 rejected",
         "drainInstance public:DEFAULT_GROUP:naming/orders 127.0.0.5:80 200 no visible change",
     ];
     says(other, "audit", &entries).await;
@@ -194,20 +194,20 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     says(other, "instance unhealthy", &[row]).await;
 
     // Changes of namespaces are shown at the other node.
-    // A change that has timed out may have been made, and its repetition is then refused.
+    // A change that has timed out may have been made, and its repetition is then rejected.
     eventually("the namespace is added", async || {
-        let (succeeded, said) = roster(one, "namespace add prod --description live").await;
+        let (succeeded, said) = roster(one, "namespace create prod --description live").await;
         succeeded || said.contains("exist")
     })
     .await;
     let rows = ["implicit implicit false", "prod prod true live"];
     says(other, "namespace list", &rows).await;
 
-    let (succeeded, said) = roster(other, "namespace remove implicit").await;
+    let (succeeded, said) = roster(other, "namespace delete implicit").await;
     assert!(!succeeded, "it is in use: {said}");
 
-    says(other, "namespace remove prod --ignore-not-found", &[]).await;
-    let (succeeded, said) = roster(other, "namespace remove prod").await;
+    says(other, "namespace delete prod --ignore-not-found", &[]).await;
+    let (succeeded, said) = roster(other, "namespace delete prod").await;
     assert!(!succeeded, "it is already gone: {said}");
     says(one, "audit", &["deleteNamespace namespace prod"]).await;
 }

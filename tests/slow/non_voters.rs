@@ -153,10 +153,10 @@ async fn two_voters_go_on_without_the_third_and_without_all_non_voters() {
 async fn a_non_voter_is_promoted_and_the_leader_is_demoted() {
     let (cluster, non_voters, _data) = start(1).await;
     let node = &non_voters[0];
-    let refused = cluster_command(node, &["transfer-leader", &node.address])
+    let rejected = cluster_command(node, &["transfer-leader", &node.address])
         .await
         .expect_err("it cannot lead");
-    assert!(refused.contains("promote it first"), "{refused}");
+    assert!(rejected.contains("promote it first"), "{rejected}");
 
     cluster_command(node, &["promote", &node.address])
         .await

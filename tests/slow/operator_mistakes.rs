@@ -1,4 +1,4 @@
-//! An operator makes a mistake. It is refused or named, and the advice is safe.
+//! An operator makes a mistake. It is rejected or named, and the advice is safe.
 
 use std::fs;
 
@@ -20,7 +20,7 @@ fn empty(node: &mut NodeProcess) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_named() {
+async fn a_removal_that_leaves_no_living_quorum_is_rejected_and_a_lost_quorum_is_named() {
     let mut cluster = Cluster::start().await;
     publish_with_retries(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
@@ -30,11 +30,11 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
     dead.kill();
     publish_with_retries(first, "app", "second").await;
     for command in [&["leave"][..], &["remove", &second.address]] {
-        let refused = run_cluster(&[command, &["--server", &first.address]].concat())
-            .expect_err("is refused");
+        let rejected = run_cluster(&[command, &["--server", &first.address]].concat())
+            .expect_err("is rejected");
         assert!(
-            refused.contains("no living quorum") && refused.contains(&dead.address),
-            "{refused}"
+            rejected.contains("no living quorum") && rejected.contains(&dead.address),
+            "{rejected}"
         );
     }
     publish_with_retries(first, "app", "third").await;
@@ -47,9 +47,9 @@ async fn a_removal_that_leaves_no_living_quorum_is_refused_and_a_lost_quorum_is_
     );
     let file = first.launch.data.with_extension("backup");
     assert!(
-        run_cluster(&["backup", path(&file), "--server", &first.address])
+        run_backup(&["create", path(&file), "--server", &first.address])
             .expect("copies")
-            .contains("may lack acknowledged changes")
+            .contains("may be missing acknowledged changes")
     );
     second.start_again();
     assert!(
@@ -70,10 +70,10 @@ async fn restored_nodes_beside_each_other_raise_an_alert_and_stop_no_healthy_clu
     publish_with_retries(&cluster.nodes[0], "app", "first").await;
     same_state(&cluster.all(), DEADLINE).await;
     let file = cluster.nodes[0].launch.data.with_extension("backup");
-    run_cluster(&["backup", path(&file), "--server", &cluster.nodes[0].address]).expect("copies");
+    run_backup(&["create", path(&file), "--server", &cluster.nodes[0].address]).expect("copies");
     let restore = |node: &mut NodeProcess| {
         empty(node);
-        run_cluster(&[
+        run_backup(&[
             "restore",
             path(&file),
             "--data",
@@ -134,7 +134,7 @@ async fn a_node_that_began_alone_or_at_another_address_is_told_so() {
 
     // The node that began alone is a separate cluster, and says so.
     first_finding(&second, "separate-cluster").await;
-    eventually("it refuses writes with the reason", async || {
+    eventually("it rejects writes with the reason", async || {
         let (status, why) = publish(&second, "app", "stray").await;
         status == 503 && why.contains("another cluster")
     })
@@ -218,7 +218,7 @@ async fn whoever_has_the_data_directory_resets_the_admin_password() {
     .await;
     assert!(
         list_users(None)
-            .expect_err("needs a login")
+            .expect_err("requires credentials")
             .contains("ROSTER_LOGIN")
     );
 
@@ -256,13 +256,13 @@ async fn doctor_names_different_auth_settings_and_wrong_certificates_first() {
         format!("https://localhost:{}", first.launch.port),
         format!("{foreign}/ca.pem"),
     );
-    let refused =
+    let rejected =
         run_cluster(&["status", "--server", &server, "--ca", &ca]).expect_err("has another CA");
-    assert!(refused.contains("with --ca"), "{refused}");
+    assert!(rejected.contains("with --ca"), "{rejected}");
 
     restart_with(last, &["--certificates", &foreign]);
     assert!(
-        first_finding(first, "handshake-refused")
+        first_finding(first, "handshake-rejected")
             .await
             .contains("does not come from a CA")
     );
@@ -271,12 +271,12 @@ async fn doctor_names_different_auth_settings_and_wrong_certificates_first() {
         format!("{own}/localhost.key"),
     )
     .expect("copies");
-    eventually("the refused files are named", async || {
+    eventually("the rejected files are named", async || {
         doctor(first)
             .await
             .1
             .to_string()
-            .contains("the new certificate for nodes is refused")
+            .contains("the new certificate for nodes is rejected")
     })
     .await;
 }

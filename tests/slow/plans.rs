@@ -169,7 +169,7 @@ async fn commands_ask_before_they_hurt_the_clients_of_any_node() {
     // Nobody knows whether the clients of a lost node use a config.
     cluster.nodes[2].kill();
     publish_with_retries(&cluster.nodes[0], "first", "new").await;
-    let dialogue = operator.start("config remove first --group g").await;
+    let dialogue = operator.start("config delete first --group g").await;
     let warning = ["Not all clients", &cluster.nodes[2].address];
     dialogue.answer(&warning, "y").await.expect("removes");
 }
@@ -189,12 +189,12 @@ async fn asks_about_configs(cluster: &Cluster, operator: &Operator<'_>) {
     operator.write("file", "new");
     for words in [
         "config set used file --group g",
-        "config remove first --group g",
+        "config delete first --group g",
     ] {
         operator.succeeds_without_question(words).await;
     }
 
-    let remove = "config remove used --group g";
+    let remove = "config delete used --group g";
     let warning = ["Clients that still listen: 2"];
     assert_has(
         &operator.run(&format!("{remove} --dry-run")).expect("plans"),
@@ -273,7 +273,7 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
         .await
         .expect("a list");
     let revision = &configs["configs"][0]["revision"];
-    let restore = format!("config restore a --group g --revision {revision}");
+    let restore = format!("config rollback a --group g --revision {revision}");
 
     let commands = [
         ("config set a new --group g", "+ new"),
@@ -302,10 +302,10 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
 
     let commands = [
         ("config apply repo --force-conflicts", "+ applied"),
-        ("config remove a --group g", "- applied"),
+        ("config delete a --group g", "- applied"),
         ("config import dump.sql", "2 to create"),
-        ("namespace add staging", "create   namespace staging"),
-        ("namespace remove staging", "remove   namespace staging"),
+        ("namespace create staging", "create   namespace staging"),
+        ("namespace delete staging", "remove   namespace staging"),
     ];
     check_plans(&operator, &commands).await;
 
@@ -318,8 +318,8 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
         ("instance reset cart 127.0.0.9:1", "cart: 1 -> 2"),
         ("instance drain cart 127.0.0.9:1", "cart: 2 -> 1"),
         ("instance enable cart 127.0.0.9:1", "cart: 1 -> 2"),
-        ("instance drain-all 127.0.0.9:1", "cart: 2 -> 1"),
-        ("instance drain-all 127.0.0.9:1 --undo", "cart: 1 -> 2"),
+        ("instance drain 127.0.0.9:1", "cart: 2 -> 1"),
+        ("instance drain 127.0.0.9:1 --undo", "cart: 1 -> 2"),
         ("instance deregister cart 127.0.0.9:1", "cart: 2 -> 1"),
         ("instance register cart 127.0.0.8:1", "cart: 1 -> 2"),
         ("host drain 127.0.0.8 --reason reboot", "cart: 2 -> 1"),
@@ -345,7 +345,7 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
 
     // Users and roles.
     let commands = [
-        ("user add ann", "create   user ann"),
+        ("user create ann", "create   user ann"),
         ("role assign shop ann", "create   role-assignment shop ann"),
         (
             "role grant shop *:*:* rw",
@@ -359,11 +359,11 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
             "role unassign shop ann",
             "remove   role-assignment shop ann",
         ),
-        ("user remove ann", "remove   user ann"),
+        ("user delete ann", "remove   user ann"),
     ];
     check_plans(&operator, &commands).await;
 
-    // A dry run is refused with the words of the real run.
+    // A dry run is rejected with the words of the real run.
     let mistake = operator.run("instance disable catr 127.0.0.9:2 --dry-run");
     assert_eq!(mistake, operator.run("instance disable catr 127.0.0.9:2"));
     assert!(mistake.is_err());
@@ -403,7 +403,7 @@ async fn a_command_asks_before_a_new_password_disconnects_clients() {
         Dialogue::start(command).await
     };
 
-    let warning = ["This ends 1 connection with 1 instance"];
+    let warning = ["This closes 1 connection with 1 instance"];
     for words in ["user set-password app", "role unassign shop app"] {
         let declined = start(words).await.answer(&warning, "").await;
         assert_has(&declined.expect_err("Enter means no"), &["cancelled"]);
@@ -442,7 +442,7 @@ async fn a_merge_is_shown_for_confirmation() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
+async fn the_preview_of_a_restore_has_the_rejections_of_the_real_run() {
     let dir = tempfile::tempdir().unwrap();
     let source = single_node(&dir.path().join("source"), &[]).await;
     let target = single_node(&dir.path().join("target"), &["--max-config-bytes", "3"]).await;
@@ -459,27 +459,27 @@ async fn the_preview_of_a_restore_has_the_refusals_of_the_real_run() {
         "instance register db 127.0.0.9:2 --persistent",
         "instance register ledger 127.0.0.9:3 --persistent",
         "instance set-weight ledger 127.0.0.9:3 3",
-        "cluster backup file",
+        "backup create file",
     ] {
         at_source.run(words).unwrap();
     }
     at_target.run("instance register db 127.0.0.9:4").unwrap();
 
     let reasons = |words: &str| -> Vec<String> {
-        let printed = at_target.run(words).expect_err("some values are refused");
-        let refusals = printed
+        let printed = at_target.run(words).expect_err("some values are rejected");
+        let rejections = printed
             .lines()
-            .filter(|line| line.starts_with("REFUSED") || line.starts_with("FAILED"));
-        refusals
+            .filter(|line| line.starts_with("REJECTED") || line.starts_with("FAILED"));
+        rejections
             .map(|line| line.split_once(": ").unwrap().1.to_owned())
             .collect()
     };
-    let previewed = reasons("cluster restore-namespace file public --dry-run");
+    let previewed = reasons("backup restore-namespace file public --dry-run");
     assert_eq!(previewed.len(), 3, "{previewed:?}");
     assert_has(
         &previewed.concat(),
         &["ephemeral", "has no instances", "the config has 6 bytes"],
     );
-    assert_eq!(reasons("cluster restore-namespace file public"), previewed);
+    assert_eq!(reasons("backup restore-namespace file public"), previewed);
     assert_eq!(target.instances("ledger").await.unwrap()[0]["weight"], 3.0);
 }

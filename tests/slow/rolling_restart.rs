@@ -42,10 +42,10 @@ async fn churn(
     done: Arc<AtomicUsize>,
 ) -> Published {
     let mut published = Published::new();
-    let mut pace = interval(CHURN_PAUSE);
+    let mut ticker = interval(CHURN_PAUSE);
     let mut step = 0;
     while !stop.load(Relaxed) {
-        pace.tick().await;
+        ticker.tick().await;
         let service = format!("churn-{number}-{}", step % SERVICES);
         let published_now = published.get(&service).copied().flatten();
         let port = 1_000 + (step % 50_000) as u16;

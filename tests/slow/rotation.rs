@@ -33,7 +33,7 @@ pub fn new_password(node: &Node, words: &str) -> String {
     answer["password"].as_str().expect("a password").to_owned()
 }
 
-/// A token, or `None` if the node refuses the login or does not answer.
+/// A token, or `None` if the node rejected the credentials or does not answer.
 pub async fn try_login(node: &Node, user: &str, password: &str) -> Option<String> {
     let target = format!("/nacos/v1/auth/users/login?username={user}&password={password}");
     let (_, body) = call(&node.address, "POST", &target, "").await.ok()?;
@@ -57,7 +57,7 @@ async fn connect_as_admin(node: &NodeProcess) -> FakeSdk {
     connect(node, "nacos", "long-enough").await
 }
 
-/// The instances of `orders`. `None` if the node refuses the query.
+/// The instances of `orders`. `None` if the node rejects the query.
 async fn ports(client: &FakeSdk) -> Option<Ports> {
     let query = json!({"namespace": "", "groupName": "DEFAULT_GROUP", "serviceName": "orders"});
     let answer = client.call("ServiceQueryRequest", query).await.ok()?;
@@ -67,7 +67,7 @@ async fn ports(client: &FakeSdk) -> Option<Ports> {
 /// Creates the user `app`, whose role `shop` may use the namespace `public`. Returns its password.
 pub async fn create_application_user(node: &NodeProcess) -> String {
     connect_as_admin(node).await;
-    let password = new_password(node, "user add app");
+    let password = new_password(node, "user create app");
     for words in ["role assign shop app", "role grant shop public:*:* rw"] {
         run(node, words).expect(words);
     }
@@ -144,7 +144,7 @@ async fn no_instance_is_lost_in_a_rotation_under_traffic() {
 
     eventually("the plan counts the clients of all nodes", async || {
         let plan = run(node, "user set-password app --dry-run").expect("plans");
-        plan.contains("This ends 3 connections with 3 instances")
+        plan.contains("This closes 3 connections with 3 instances")
     })
     .await;
     let new = new_password(node, "user set-password app --keep-old 1h");
@@ -176,7 +176,7 @@ async fn no_instance_is_lost_in_a_rotation_under_traffic() {
     let finished = run(node, "user finish-rotation app").expect("finishes");
     assert!(finished.contains("has ended"), "{finished}");
     for node in &shop.cluster.nodes {
-        eventually("the old password is refused", async || {
+        eventually("the old password is rejected", async || {
             try_login(node, "app", &shop.password).await.is_none()
         })
         .await;

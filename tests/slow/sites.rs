@@ -407,11 +407,11 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
     );
 
     // A link in use can neither be removed nor import less.
-    let refusal = run(&east, "site unlink west", &[])
+    let rejection = run(&east, "site unlink west", &[])
         .await
         .expect_err("callers depend on it");
-    assert!(refusal.contains(AGENT), "{refusal}");
-    assert!(refusal.contains("(xDS) reads"), "{refusal}");
+    assert!(rejection.contains(AGENT), "{rejection}");
+    assert!(rejection.contains("(xDS) reads"), "{rejection}");
 
     let relink = format!("site link west {}", west.address);
     let other_services = format!("{relink} --services other:*:*");
@@ -425,8 +425,8 @@ async fn all_protocols_get_the_reserve_in_one_step_and_return() {
         run(&east, &relink, &other_login).await,
         run(&east, "site link west 127.0.0.1:1", &[]).await,
     ] {
-        let refusal = result.expect_err("it may import less");
-        assert!(refusal.contains("is not safe now"), "{refusal}");
+        let rejection = result.expect_err("it may import less");
+        assert!(rejection.contains("is not safe now"), "{rejection}");
     }
 
     // The commands and the metrics report the failover.

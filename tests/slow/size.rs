@@ -92,13 +92,13 @@ async fn measure_idle(cluster: &Cluster) {
     }
 }
 
-/// Restarts a node, and checks that it refuses queries until it is ready. Returns how long that
+/// Restarts a node, and checks that it rejects queries until it is ready. Returns how long that
 /// took.
 async fn measure_start(node: &mut NodeProcess) -> Duration {
     node.stop().await;
     let began = Instant::now();
     node.start_again();
-    let mut refused = 0;
+    let mut rejected = 0;
     while !node.is_ready().await {
         let list = call(
             &node.address,
@@ -108,7 +108,7 @@ async fn measure_start(node: &mut NodeProcess) -> Duration {
         )
         .await;
         match list {
-            Ok((503, _)) => refused += 1,
+            Ok((503, _)) => rejected += 1,
             Ok((200, _)) => assert!(
                 node.is_ready().await,
                 "the node returned a list before it was ready"
@@ -120,8 +120,8 @@ async fn measure_start(node: &mut NodeProcess) -> Duration {
     }
     let took = began.elapsed();
     eprintln!(
-        "a node with {INSTANCES} instances on the others was ready after {took:.2?} ({refused} \
-         queries were refused)"
+        "a node with {INSTANCES} instances on the others was ready after {took:.2?} ({rejected} \
+         queries were rejected)"
     );
     took
 }

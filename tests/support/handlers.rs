@@ -120,7 +120,7 @@ impl InstantConsensus {
             if !things.is_empty() {
                 Writer::apply_for_node(&*self, Proposal::Forget(things))
                     .await
-                    .expect("never refused");
+                    .expect("never rejected");
             }
         }
     }

@@ -30,7 +30,7 @@ impl Watch {
             .expect("a watch")
     }
 
-    /// The error is the status of a refusal.
+    /// The error is the status of a rejection.
     pub async fn at(port: u16, target: &str, token: &str) -> Result<Self, u16> {
         let client = plaintext_client_builder().build().expect("a client");
         let request = client

@@ -40,7 +40,7 @@ pub(super) async fn measure(
     let session = session_for(parent, &cluster).await?;
 
     let distant = find_follower(&session).await?;
-    links.refuse(distant).await;
+    links.reject(distant).await;
     cluster.kill(distant)?;
     let (last_id, last_content) = write_configs(&session, distant + 1, total_bytes).await?;
 

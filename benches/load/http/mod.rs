@@ -158,7 +158,7 @@ impl HttpCaller {
         if status == StatusCode::OK {
             return Ok(body);
         }
-        Err(CallError::Refused {
+        Err(CallError::Rejected {
             status: status.as_u16(),
             text: String::from_utf8_lossy(&body).into_owned(),
         })

@@ -36,7 +36,7 @@ use self::{
 };
 use crate::{
     TemporaryCluster,
-    verdict::{GeneratorPace, Verdict},
+    verdict::{GeneratorTiming, Verdict},
 };
 
 /// Clients that send the base load.
@@ -136,7 +136,10 @@ impl OverloadResult {
             || self.slowest_quiet_seconds < TIMEOUT.as_secs_f64();
 
         let has_withstood = is_stable && has_goodput && is_fair && self.recovery_seconds.is_some();
-        Verdict::judge(!has_withstood, GeneratorPace::late_if(self.generator_late))
+        Verdict::judge(
+            !has_withstood,
+            GeneratorTiming::late_if(self.generator_late),
+        )
     }
 
     /// Prints the verdict and the figures in one line.

@@ -1,6 +1,6 @@
 apiVersion: v2
 name: roster
-description: A clustered service registry that speaks the Nacos naming protocol
+description: Service discovery and dynamic configuration, compatible with Nacos
 type: application
 version: 1.0.0-rc.2
 appVersion: "1.0.0-rc.2"

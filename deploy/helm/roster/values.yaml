@@ -7,7 +7,7 @@ replicas: 3
 maxVoters: 5
 # Number of nodes that bootstrap the cluster together at the first start, or all if there are fewer. Do not change it later.
 initialMembers: 3
-# An upgrade that replaces pods is refused while a node is not available. For an upgrade that repairs the node, set this to the
+# An upgrade that replaces pods is rejected while a node is not available. For an upgrade that repairs the node, set this to the
 # number in the error. It does not count for later upgrades.
 repairRevision: 0
 

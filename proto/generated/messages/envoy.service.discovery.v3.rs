@@ -26,7 +26,7 @@ pub struct DiscoveryRequest {
     pub type_url: ::prost::alloc::string::String,
     #[prost(string, tag = "5")]
     pub response_nonce: ::prost::alloc::string::String,
-    /// The client refuses the last response.
+    /// The client rejects the last response.
     #[prost(message, optional, tag = "6")]
     pub error_detail: ::core::option::Option<ErrorDetail>,
 }

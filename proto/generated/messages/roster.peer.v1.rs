@@ -14,7 +14,7 @@ pub mod handshake {
         Hello(::prost::bytes::Bytes),
         #[prost(bytes, tag = "2")]
         Proof(::prost::bytes::Bytes),
-        /// Why the listener refuses the caller.
+        /// Why the listener rejects the caller.
         #[prost(string, tag = "3")]
         Refusal(::prost::alloc::string::String),
     }

@@ -124,7 +124,7 @@ pub struct Identity {
 pub struct AssignRequest {
     #[prost(message, optional, tag = "1")]
     pub identity: ::core::option::Option<Identity>,
-    /// The disk id of the node that is meant. A node with another disk id refuses.
+    /// The disk id of the node that is meant. A node with another disk id rejects.
     #[prost(message, optional, tag = "2")]
     pub node: ::core::option::Option<super::super::peer::v1::Node>,
 }
@@ -484,7 +484,7 @@ pub struct FetchRequest {
 }
 /// Nested message and enum types in `FetchRequest`.
 pub mod fetch_request {
-    /// What the caller takes the called node for. That refuses if it is less.
+    /// What the caller takes the called node for. That rejects if it is less.
     #[derive(
         Clone,
         Copy,

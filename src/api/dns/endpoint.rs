@@ -68,13 +68,13 @@ fn is_host_name(name: &str) -> bool {
     name.len() <= 253 && name.split('.').all(is_label)
 }
 
-/// The callable instances of a service, or of one `cluster`, sorted by address and port, with
+/// The available instances of a service, or of one `cluster`, sorted by address and port, with
 /// weights scaled for SRV records. Illegal host names are left out. Of instances with the same
 /// address and port only the heaviest stays, because many consumers would send that address twice
 /// the requests.
 pub(super) fn endpoints(view: &ServiceView, cluster: Option<&str>) -> Vec<DnsEndpoint> {
     let mut weights: BTreeMap<(EndpointHost, u16), f64> = BTreeMap::new();
-    for instance in &view.callable() {
+    for instance in &view.available() {
         let is_wanted = match cluster {
             Some(cluster) => cluster.eq_ignore_ascii_case(&instance.cluster),
             None => true,

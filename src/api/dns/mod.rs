@@ -224,7 +224,7 @@ impl Responder {
                 "empty",
                 "unknown-name",
                 "unavailable",
-                "refused",
+                "rejected",
                 "invalid",
             ]
             .map(count),

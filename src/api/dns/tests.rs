@@ -183,7 +183,7 @@ impl DnsFixture {
             0,
         );
         node.handle(now, Input::CeilingStored(EPOCH + 10_000))
-            .expect("never refused");
+            .expect("never rejected");
         let settings = DnsSettings {
             port: 0,
             namespaces: vec!["public".into(), "dev".into()],
@@ -209,7 +209,7 @@ impl DnsFixture {
                 },
                 input,
             )
-            .expect("not refused");
+            .expect("not rejected");
     }
 
     /// Registers all instances of a service, written as `namespace/group/name` or only its name.
@@ -639,7 +639,7 @@ fn protection_shows_unhealthy_instances() {
 }
 
 #[test]
-fn other_types_are_empty_other_zones_refused_and_invalid_questions_get_errors() {
+fn other_types_are_empty_other_zones_rejected_and_invalid_questions_get_errors() {
     let mut scene = DnsFixture::new();
     scene.register("orders", many(1));
     for rtype in [

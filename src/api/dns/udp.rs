@@ -150,7 +150,7 @@ impl UdpSocket {
         }
 
         // The server has ended. Take what is left in the receive buffer.
-        self.refuse_new_datagrams().await?;
+        self.reject_new_datagrams().await?;
         self.receive(space, metas)
     }
 
@@ -162,9 +162,9 @@ impl UdpSocket {
         self.state.recv((&self.socket).into(), &mut buffers, metas)
     }
 
-    /// Makes the socket refuse new datagrams, so that a stopping server can empty its receive
+    /// Makes the socket reject new datagrams, so that a stopping server can empty its receive
     /// buffer. The socket stays open: datagrams that have arrived can still be read and answered.
-    async fn refuse_new_datagrams(&self) -> io::Result<()> {
+    async fn reject_new_datagrams(&self) -> io::Result<()> {
         let mut own = self.socket.local_addr()?;
         if own.ip().is_unspecified() {
             own.set_ip(if own.is_ipv4() {

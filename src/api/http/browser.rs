@@ -1,7 +1,7 @@
 //! Protects what needs no login against cross-site requests (CSRF) and DNS rebinding.
 //!
 //! A browser sends requests of any page to any address that the user can reach, also to 127.0.0.1.
-//! Such a page cannot read the response, but the request is performed. So the node refuses changes
+//! Such a page cannot read the response, but the request is performed. So the node rejects changes
 //! that a page of another site asks for. A page could also let the name of its own site point to
 //! 127.0.0.1, and then read everything. So a node for this machine only accepts no names that may
 //! belong to such a site.
@@ -17,12 +17,12 @@ use crate::http::{WebOrigin, caller::text};
 /// Says whether a page of the same site sent the request. Not all browsers send it.
 const SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
 /// The scripts of the console add this header. A page of another origin can add it only after a
-/// CORS preflight, which `cors.rs` refuses.
+/// CORS preflight, which `cors.rs` rejects.
 pub(super) const CONSOLE_HEADER: &str = "roster-console";
 /// Domains that nobody can register in the public DNS.
 const PRIVATE_DOMAINS: [&str; 4] = [".localhost", ".local", ".internal", ".test"];
 
-/// Why a request is refused that a web page may have sent.
+/// Why a request is rejected that a web page may have sent.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum CrossSiteError {
     /// The page belongs to another site.
@@ -33,8 +33,8 @@ pub(crate) enum CrossSiteError {
     OtherSite,
     /// The name may belong to another site.
     #[error(
-        "this node is only for this machine, and '{0}' is no name of this machine. Use 127.0.0.1, \
-         add the site to cors_origins, or log in at a node with auth = on."
+        "this node only serves this machine, and '{0}' is not a local name. Use 127.0.0.1, add \
+         the site to cors_origins, or log in at a node with auth = on."
     )]
     OtherHost(String),
 }
@@ -49,7 +49,7 @@ pub struct BrowserRules {
 }
 
 impl BrowserRules {
-    /// Refuses a request with a foreign host name on a loopback node (DNS rebinding), and a change
+    /// Rejects a request with a foreign host name on a loopback node (DNS rebinding), and a change
     /// that a page of another site asks for (CSRF). Programs that are no browsers send no `Origin`,
     /// so they pass the second check. Public operations and the sites in `cors_origins` are exempt.
     pub(crate) fn check(
@@ -78,7 +78,7 @@ impl BrowserRules {
         Ok(())
     }
 
-    /// Refuses a name that another site may have pointed to this machine.
+    /// Rejects a name that another site may have pointed to this machine.
     fn check_host(&self, host: &str) -> Result<(), CrossSiteError> {
         let may_be_dns_rebinding = self.is_loopback
             && !is_private(host)

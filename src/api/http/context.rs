@@ -90,9 +90,9 @@ fn unreadable_response(route: &Route, error: ParamsError, language: Language) ->
     )
 }
 
-/// The refusal of a request from a page of another site. Such pages must be kept away from all that
-/// works without a login. `None` if the request may pass.
-fn refuse_cross_site(api: &Api, route: &Route, head: &Parts) -> Option<Response> {
+/// The rejection of a request from a page of another site. Such pages must be kept away from all
+/// that works without a login. `None` if the request may pass.
+fn reject_cross_site(api: &Api, route: &Route, head: &Parts) -> Option<Response> {
     let rules = &api.settings.browsers;
     let Err(why) = rules.check(route.operation.need(), &head.uri, &head.headers) else {
         return None;
@@ -176,11 +176,11 @@ impl Context {
             .is_some_and(|planning| planning.has_unreadable_target.load(Relaxed))
     }
 
-    /// Authenticates a request and reads its parameters and body. `Err` is the refusal for a
+    /// Authenticates a request and reads its parameters and body. `Err` is the rejection for a
     /// request that is cross-site, unreadable or unauthenticated, or whose sender may never perform
     /// this operation. The handler checks permissions for single services and configs.
     ///
-    /// Credentials are usually in the head, so most strangers are refused before their body is
+    /// Credentials are usually in the head, so most strangers are rejected before their body is
     /// read. Nacos clients may also send them in a form, and then the body has to be read first.
     /// JSON is parsed only when the sender is known, and has memory for the result.
     pub(crate) async fn open(
@@ -192,9 +192,9 @@ impl Context {
         let (mut head, body) = request.into_parts();
         let operation = route.operation;
         if api.authorizer.mode() != AuthMode::On
-            && let Some(refusal) = refuse_cross_site(&api, route, &head)
+            && let Some(rejection) = reject_cross_site(&api, route, &head)
         {
-            return Err(refusal);
+            return Err(rejection);
         }
 
         // Authenticate by the head of the request.
@@ -219,10 +219,10 @@ impl Context {
         let mut context = Self::new(api, operation, head, caller, params, principal);
         context.is_native = route.is_native();
 
-        // Refuse what can be refused without reading the body.
+        // Reject what can be rejected without reading the body.
         let announced_bytes = body.announced_bytes();
         if !form_may_have_login && let Err(why) = context.admit(announced_bytes) {
-            return Err(context.refusal(why));
+            return Err(context.rejection(why));
         }
         if announced_bytes > route.body_bytes {
             let error = BodyError::TooLong(route.body_bytes).into();
@@ -246,26 +246,27 @@ impl Context {
             context.principal = principal.with_agent(&context.caller.agent);
         }
         if context.principal.is_anonymous()
-            && let Some(refusal) = refuse_cross_site(&context.api, route, &context.head)
+            && let Some(rejection) = reject_cross_site(&context.api, route, &context.head)
         {
-            return Err(refusal);
+            return Err(rejection);
         }
         // A chunked body has not announced its length.
         context
             .admit(received.bytes.len())
-            .map_err(|why| context.refusal(why))?;
+            .map_err(|why| context.rejection(why))?;
 
         context
             .decode(received, format)
             .map_err(|error| unreadable_response(route, error.into(), context.language()))?;
         context
             .authorize_without_target()
-            .map_err(|why| context.refusal(why))?;
+            .map_err(|why| context.rejection(why))?;
         Ok(context)
     }
 
     /// Fails unless the sender has the login that the operation needs. A body that is not small
-    /// also needs a permission. A small one is refused later, so that the refusal names its target.
+    /// also needs a permission. A small one is rejected later, so that the rejection names its
+    /// target.
     fn admit(&self, body_bytes: usize) -> Result<(), AuthError> {
         if body_bytes > SMALL_BODY_BYTES {
             self.principal.require_some_permission(self.operation)
@@ -454,7 +455,7 @@ impl Context {
 
     /// The response to a failed authentication or authorization. In all versions of the Nacos API
     /// it usually has status 403, and the JSON form of Spring Boot, as in Nacos.
-    pub(crate) fn refusal(&self, why: AuthError) -> Response {
+    pub(crate) fn rejection(&self, why: AuthError) -> Response {
         if self.is_native {
             ApiError::from(why).response(self.language())
         } else {
@@ -474,7 +475,7 @@ impl Context {
             && !self.is_authorized.load(Relaxed)
             && let Err(why) = self.authorize(AccessTarget::Server)
         {
-            return self.refusal(why);
+            return self.rejection(why);
         }
         if let Some(writer) = self.writer.get() {
             writer.finish(response.status().as_u16()).await;

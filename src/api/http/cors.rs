@@ -83,7 +83,7 @@ fn normalize_origin(text: &str) -> Option<String> {
         _ => format!("{scheme}://{host}"),
     };
 
-    // `origin` has lost any path, query or user of the text. Refuse such a text: it may differ only
+    // `origin` has lost any path, query or user of the text. Reject such a text: it may differ only
     // in case, by a final slash, or by naming the default port.
     let written = text.to_lowercase();
     let written = written.strip_suffix('/').unwrap_or(&written);
@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_origin_is_refused_with_an_example() {
+    fn an_invalid_origin_is_rejected_with_an_example() {
         for text in [
             "",
             "null",

@@ -1,5 +1,5 @@
-//! The versions of the Nacos API, and their forms of errors. A request can be refused before it
-//! reaches its handler, and its client must understand that refusal too.
+//! The versions of the Nacos API, and their forms of errors. A request can be rejected before it
+//! reaches its handler, and its client must understand that rejection too.
 
 use axum::{
     http::{StatusCode, Uri},

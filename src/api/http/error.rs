@@ -281,7 +281,7 @@ impl From<RegistryError> for ApiError {
     fn from(error: RegistryError) -> Self {
         match error {
             RegistryError::Access(error) => error.into(),
-            // The registry has refused it, so its status is that of a conflict.
+            // The registry has rejected it, so its status is that of a conflict.
             RegistryError::Config(error) => Self {
                 status: StatusCode::CONFLICT,
                 ..error.into()
@@ -370,7 +370,8 @@ impl From<PasswordError> for ApiError {
 
 impl From<AuthError> for ApiError {
     fn from(error: AuthError) -> Self {
-        // Status 401 tells a client to log in, or to get a new token. After 403 that would not help.
+        // Status 401 tells a client to log in, or to get a new token. After 403 that would not
+        // help.
         let unauthorized = |code| Self::new(StatusCode::UNAUTHORIZED, code);
         let forbidden = |code| Self::new(StatusCode::FORBIDDEN, code);
         match error {
@@ -388,9 +389,9 @@ impl From<AuthError> for ApiError {
             AuthError::Oidc(OidcError::Off) => Self::not_found(ErrorCode::SingleSignOnOff),
             AuthError::Oidc(OidcError::Unavailable(_)) => Self::unavailable(error),
             AuthError::Oidc(
-                OidcError::Unsupported | OidcError::Refused(_) | OidcError::NoRole(_),
-            ) => forbidden(ErrorCode::SingleSignOnRefused).because(error),
-            AuthError::Oidc(_) => unauthorized(ErrorCode::SingleSignOnRefused).because(error),
+                OidcError::Unsupported | OidcError::Rejected(_) | OidcError::NoRole(_),
+            ) => forbidden(ErrorCode::SingleSignOnRejected).because(error),
+            AuthError::Oidc(_) => unauthorized(ErrorCode::SingleSignOnRejected).because(error),
             AuthError::Password(error) => error.into(),
             AuthError::Group(error) => error.into(),
             AuthError::Node(error) => error.into(),
@@ -432,8 +433,8 @@ impl From<QueryParamError> for ApiError {
 }
 
 impl From<WatchError> for ApiError {
-    fn from(refusal: WatchError) -> Self {
-        Self::unavailable(refusal)
+    fn from(rejection: WatchError) -> Self {
+        Self::unavailable(rejection)
     }
 }
 

@@ -93,8 +93,8 @@ pub struct Api {
     pub routes: RouteTable,
     /// Lets one paged list be computed at a time, so that large pages do not starve other requests.
     pub(super) pages: FairQueue,
-    /// Count the requests that the guard of the Nacos API refuses, in the order of [`ApiVersion`].
-    pub(super) refusal_counters: [HttpCounter; 3],
+    /// Count the requests that the guard of the Nacos API rejects, in the order of [`ApiVersion`].
+    pub(super) rejection_counters: [HttpCounter; 3],
     /// Whether the last attempt to catch up with the Raft leader has failed (`catch_up.rs`).
     is_behind: AtomicBool,
     /// The OpenAPI description, created by the first request for it.
@@ -118,8 +118,8 @@ impl Api {
         process: Process,
         settings: HttpSettings,
     ) -> Arc<Self> {
-        let refusal_counters = [ApiVersion::V1, ApiVersion::V2, ApiVersion::V3]
-            .map(|version| ops.metrics.http("refused", version.name(), UNKNOWN));
+        let rejection_counters = [ApiVersion::V1, ApiVersion::V2, ApiVersion::V3]
+            .map(|version| ops.metrics.http("rejected", version.name(), UNKNOWN));
 
         Arc::new(Self {
             ops,
@@ -128,7 +128,7 @@ impl Api {
             process,
             settings,
             pages: FairQueue::default(),
-            refusal_counters,
+            rejection_counters,
             is_behind: AtomicBool::new(false),
             description: OnceLock::new(),
         })

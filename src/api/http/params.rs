@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn json_with_too_many_parts_is_refused_in_a_body_and_in_a_parameter_but_not_in_a_config() {
+    fn json_with_too_many_parts_is_rejected_in_a_body_and_in_a_parameter_but_not_in_a_config() {
         let json = format!("[{}0]", r#"{"a":0},"#.repeat(100_000));
         let decode = |form: &str, body: &str| {
             let mut params = read(&[form]).expect("few");

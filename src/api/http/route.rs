@@ -400,5 +400,5 @@ pub(crate) mod param {
          acknowledged before the request. It fails if there is no majority of voters.",
     );
     pub(crate) const HEALTHY_ONLY: Param =
-        Param::boolean("healthyOnly", "false", "Leave out unhealthy instances.");
+        Param::boolean("healthyOnly", "false", "Omit unhealthy instances.");
 }

@@ -107,7 +107,7 @@ impl Grpc {
     async fn open_watch(&self, mut request: Request<Incoming>) -> Response<Body> {
         match watcher::authorize(&self.authorizer, request.headers(), request.extensions()).await {
             Ok(principal) => request.extensions_mut().insert(principal),
-            Err(refusal) => return refusal.into_http(),
+            Err(rejection) => return rejection.into_http(),
         };
 
         let Ok(response) = self.watch.clone().call(request).await;

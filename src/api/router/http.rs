@@ -109,9 +109,9 @@ fn handler(api: &Arc<Api>, route: &'static Route) -> BoxHandler {
         let counter = counter.clone();
         Box::pin(async move {
             if let RouteHandler::Nacos(..) = route.handler
-                && let Some(refusal) = nacos::refusal(&api, &request)
+                && let Some(rejection) = nacos::rejection(&api, &request)
             {
-                return refusal;
+                return rejection;
             }
 
             let in_flight = counter.begin(request.method().as_str());
@@ -146,7 +146,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
             return page(&api, &head).await;
         }
         RouteHandler::Nacos(..) => BodyFormat::of(request.headers()),
-        RouteHandler::Native(_) => match refuse_while_loading(&api, route) {
+        RouteHandler::Native(_) => match reject_while_loading(&api, route) {
             Ok(()) => Some(BodyFormat::Json),
             Err(error) => return error.response(language(request.headers())),
         },
@@ -158,13 +158,13 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
     if let Some(catch_up) = catch_up {
         Box::pin(catch_up.wait(&api)).await;
     }
-    if let Some(refusal) = nacos::refuse_second_admin(&api, route) {
-        return refusal;
+    if let Some(rejection) = nacos::reject_second_admin(&api, route) {
+        return rejection;
     }
 
     let context = match Context::open(api, route, request, format).await {
         Ok(context) => context,
-        Err(refusal) => return refusal,
+        Err(rejection) => return rejection,
     };
 
     let response = match route.handler {
@@ -182,7 +182,7 @@ async fn serve(api: Arc<Api>, route: &'static Route, request: Request) -> Respon
 
 /// Fails with status 503 until the node has the data of its cluster, unless the route is
 /// marked `while_loading`.
-fn refuse_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
+fn reject_while_loading(api: &Api, route: &Route) -> ApiResult<()> {
     if route.while_loading || api.policy().clients != Clients::Defer {
         return Ok(());
     }
@@ -227,12 +227,12 @@ fn unknown_method(api: &Api, request: &Request) -> Response {
 }
 
 /// The handler for requests with an unknown path or method. It answers with `respond` unless the
-/// guard of the Nacos API refuses first, and counts the request.
+/// guard of the Nacos API rejects first, and counts the request.
 fn fallback(api: &Arc<Api>, respond: fn(&Api, &Request) -> Response) -> BoxHandler {
     let counter = api.metrics.http("unknown", NO_API, UNKNOWN);
     let api = api.clone();
     BoxHandler::new(move |request| {
-        let response = nacos::refusal(&api, &request).unwrap_or_else(|| {
+        let response = nacos::rejection(&api, &request).unwrap_or_else(|| {
             let counting = counter.begin(request.method().as_str());
             let response = respond(&api, &request);
             counting.answered(response.status().as_u16());

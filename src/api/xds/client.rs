@@ -314,7 +314,7 @@ impl XdsClient {
         })
     }
 
-    /// Records the ack of endpoints in a request, for which drains wait. A refusal (NACK) is only
+    /// Records the ack of endpoints in a request, for which drains wait. A rejection (NACK) is only
     /// logged. Returns the request's resource type, or `None` if Roster does not serve that type.
     pub(super) fn record_ack_or_nack(
         &mut self,
@@ -333,7 +333,7 @@ impl XdsClient {
             tracing::warn!(
                 kind = type_url,
                 error,
-                "an xDS client refused resources; it keeps the old ones"
+                "an xDS client rejected resources; it keeps the old ones"
             );
         } else if let (Some(ResourceType::Endpoints), Ok(number)) = (kind, nonce.parse()) {
             self.reader.acked(number);

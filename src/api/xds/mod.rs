@@ -109,7 +109,7 @@ impl ResourceSource {
         found.is_ok_and(|found| found.is_some_and(|(_, view)| view.listed))
     }
 
-    /// The callable instances of a service as encoded xDS endpoints, cached for all streams until
+    /// The available instances of a service as encoded xDS endpoints, cached for all streams until
     /// the service changes. Empty if the service does not exist. `None` if the serving policy does
     /// not let a stream have the service now.
     fn endpoints(&self, service: &ServiceKey) -> Option<Bytes> {
@@ -129,7 +129,7 @@ impl ResourceSource {
         {
             return Some(endpoints.clone());
         }
-        let endpoints = resource::endpoints(view.callable().iter().map(|instance| &**instance));
+        let endpoints = resource::endpoints(view.available().iter().map(|instance| &**instance));
         let mut encoded = self.encoded.lock();
         if encoded.len() >= limits::XDS_ENCODED {
             encoded.clear();
@@ -160,7 +160,7 @@ impl Xds {
 
     /// Admits a new xDS stream: waits a moment if this node is still getting its data, authorizes
     /// the client, and counts the stream until the guard is dropped. After a
-    /// refusal, clients go on with the endpoints that they have, and try again.
+    /// rejection, clients go on with the endpoints that they have, and try again.
     async fn authorize<T>(&self, request: &Request<T>) -> Result<(XdsClient, StreamGuard), Status> {
         let extensions = request.extensions();
         let (Some(connection), Some(memory)) = (

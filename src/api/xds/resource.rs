@@ -174,7 +174,7 @@ pub fn cluster(asked: &str) -> Any {
 }
 
 /// Encodes instances as a `ClusterLoadAssignment` without a cluster name, with one locality for
-/// each weight. Leaves out host names and repeated addresses, which clients refuse, and all beyond
+/// each weight. Leaves out host names and repeated addresses, which clients reject, and all beyond
 /// `limits::XDS_ENDPOINTS`.
 pub(super) fn endpoints<'a>(instances: impl Iterator<Item = &'a Instance>) -> Bytes {
     let by_weight = group_by_weight(instances);
@@ -198,7 +198,7 @@ fn group_by_weight<'a>(instances: impl Iterator<Item = &'a Instance>) -> Endpoin
     let mut addresses = BTreeSet::new();
     let mut by_weight = EndpointsByWeight::new();
     for instance in instances {
-        // gRPC clients and Envoy refuse host names and repeated addresses. Envoy then refuses all
+        // gRPC clients and Envoy reject host names and repeated addresses. Envoy then rejects all
         // other services, too.
         let Ok(ip) = instance.ip.parse::<IpAddr>() else {
             continue;
@@ -302,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn each_weight_has_a_locality_and_clients_refuse_nothing() {
+    fn each_weight_has_a_locality_and_clients_reject_nothing() {
         let all = [
             instance("10.0.0.2", 1, 9.0),
             instance("10.0.0.1", 1, 1.0),
@@ -325,7 +325,7 @@ mod tests {
         assert_eq!(weights.collect::<Vec<_>>(), [(1, 1), (200, 2), (900, 1)]);
         assert!(
             decoded.endpoints.iter().all(|one| one.locality.is_some()),
-            "grpcio, Go and Node refuse it missing"
+            "grpcio, Go and Node reject it missing"
         );
     }
 

@@ -33,8 +33,9 @@ pub(super) trait XdsVariant: Send + 'static {
 pub(super) type ResponseStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 /// Turns an xDS client's requests into the stream of responses, which also carries later changes of
-/// its services. Yields an error status if the client's login ends, it subscribes to too many names,
-/// or its memory budget is used up. `open` counts the stream against its quota until the stream is dropped.
+/// its services. Yields an error status if the client's login ends, it subscribes to too many
+/// names, or its memory budget is used up. `open` counts the stream against its quota until the
+/// stream is dropped.
 pub(super) fn respond<F: XdsVariant>(
     variant: F,
     requests: Streaming<F::Request>,
@@ -64,7 +65,7 @@ async fn next_while_logged_in<F: XdsVariant>(
     match principal.while_logged_in(next(variant, requests)).await {
         Some(response) => response,
         None => Some(Err(Status::unauthenticated(
-            "the login has ended; log in again",
+            "the credentials are no longer valid; log in again",
         ))),
     }
 }
@@ -78,8 +79,8 @@ async fn next<F: XdsVariant>(
     loop {
         let response = variant.response();
         let response_bytes = response.as_ref().map_or(0, Message::encoded_len);
-        if let Err(refusal) = variant.client().charge(response_bytes) {
-            return Some(Err(refusal));
+        if let Err(rejection) = variant.client().charge(response_bytes) {
+            return Some(Err(rejection));
         }
         if let Some(response) = response {
             return Some(Ok(response));

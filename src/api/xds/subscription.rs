@@ -237,7 +237,7 @@ mod tests {
             set(&mut asked, "2", &["a", "b"]).is_empty(),
             "a newer response is under way"
         );
-        // grpc-js refuses a response and asks for another name in one request.
+        // grpc-js rejects a response and asks for another name in one request.
         assert_eq!(set(&mut asked, "3", &["a", "b"]), ["b"]);
         assert!(set(&mut asked, "3", &["b"]).is_empty());
         assert_eq!(

@@ -24,7 +24,7 @@ const SUBJECT_BYTES: usize = 255;
 /// The claims that may give a display name, the best first.
 const NAME_CLAIMS: [&str; 3] = ["preferred_username", "email", "name"];
 const DISPLAY_NAME_BYTES: usize = 96;
-/// A refusal shows this much of a claim. A person can be in hundreds of groups.
+/// A rejection shows this much of a claim. A person can be in hundreds of groups.
 const SHOWN_BYTES: usize = 512;
 
 /// A claim with a time in seconds since 1970, as milliseconds.
@@ -83,7 +83,7 @@ fn find_claim<'a>(claims: &'a ClaimSet, path: &str) -> Option<&'a Value> {
     })
 }
 
-/// The value of a verified claim as JSON, for a refusal.
+/// The value of a verified claim as JSON, for a rejection.
 fn show_claim(value: &Value) -> String {
     let mut json = value.to_string();
     if json.len() > SHOWN_BYTES {
@@ -93,7 +93,7 @@ fn show_claim(value: &Value) -> String {
     json
 }
 
-/// The refusal of a verified token whose claim `name` says that it is for another application.
+/// The rejection of a verified token whose claim `name` says that it is for another application.
 pub(super) fn wrong_audience(claims: &ClaimSet, name: &str) -> OidcError {
     let values = show_claim(claims.get(name).unwrap_or(&Value::Null));
     OidcError::WrongAudience(format!("{name}: {values}"))
@@ -159,7 +159,7 @@ impl OidcProvider {
         Err(OidcError::WrongSignature)
     }
 
-    /// Refuses a token that no public key has signed, that names another issuer, or that announces
+    /// Rejects a token that no public key has signed, that names another issuer, or that announces
     /// a logout. Returns its header, to choose the key. The caller must still verify the signature.
     fn check_kind_and_issuer(&self, token: &str) -> Result<Header, OidcError> {
         let unverified = insecure_decode::<ClaimSet>(token).map_err(|_| OidcError::Unsigned)?;

@@ -126,8 +126,8 @@ fn endpoint(url: Option<&String>) -> Result<Url, OidcError> {
 /// Converts the error of a request that the `oauth2` crate has sent to the provider.
 fn to_oidc_error<T: ErrorResponse>(error: RequestTokenError<OidcError, T>) -> OidcError {
     match error {
-        RequestTokenError::ServerResponse(refusal) => {
-            OidcError::Refused(format!("{:.200}", refusal.to_string()))
+        RequestTokenError::ServerResponse(rejection) => {
+            OidcError::Rejected(format!("{:.200}", rejection.to_string()))
         }
         RequestTokenError::Request(error) => error,
         other => OidcError::Unavailable(other.to_string()),
@@ -350,7 +350,7 @@ impl Authorizer {
                 why = format!("{why}: {description}");
             }
             // Anybody can send this text, so keep only its beginning.
-            return Err(OidcError::Refused(format!("{why:.200}")));
+            return Err(OidcError::Rejected(format!("{why:.200}")));
         };
 
         provider.check_rate_limit(sender)?;
@@ -392,7 +392,7 @@ impl Authorizer {
                 .add_extra_param("code_challenge_method", challenge.method().as_str())
                 .request_async(&provider.http)
                 .await
-                .map_err(|error| self.refuse_sign_in(to_oidc_error(error), sender))?;
+                .map_err(|error| self.reject_sign_in(to_oidc_error(error), sender))?;
 
             let device_code = begun.device_code().secret();
             let code = format!("{device_code}{VERIFIER_SEPARATOR}{}", verifier.secret());
@@ -411,7 +411,7 @@ impl Authorizer {
             let provider = self.provider()?;
             provider.check_rate_limit(sender)?;
             let (_, client) = provider.client().await?;
-            // Only a made-up code lacks the verifier, and the provider refuses such a code.
+            // Only a made-up code lacks the verifier, and the provider rejects such a code.
             let (device_code, verifier) =
                 code.rsplit_once(VERIFIER_SEPARATOR).unwrap_or((code, ""));
             let authorization = provider.device_authorization(device_code);
@@ -439,7 +439,7 @@ impl Authorizer {
             };
 
             let tokens =
-                response.map_err(|error| self.refuse_sign_in(to_oidc_error(error), sender))?;
+                response.map_err(|error| self.reject_sign_in(to_oidc_error(error), sender))?;
             // The device flow sends no nonce that the ID token would have to repeat.
             let nonce = None;
             let session = provider.identify(&tokens, nonce, self.now()).await;

@@ -82,7 +82,7 @@ impl FromStr for SecureUrl {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let url = Url::parse(text).map_err(|error| format!("`{text}` is no URL: {error}"))?;
+        let url = Url::parse(text).map_err(|error| format!("`{text}` is not a URL: {error}"))?;
         let host = url.host_str().unwrap_or_default().trim_matches(['[', ']']);
         let is_loopback =
             host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
@@ -142,7 +142,7 @@ pub enum OidcError {
     /// The provider does not offer this flow.
     Unsupported,
     /// The provider has answered with this error.
-    Refused(String),
+    Rejected(String),
     /// The token is no JWT, or is not signed with a public key.
     Unsigned,
     /// No key of the provider has signed the token.
@@ -199,7 +199,7 @@ impl OidcError {
             Self::Off => phrase!(language, "oidc-off"),
             Self::Unavailable(why) => phrase!(language, "oidc-unavailable", why),
             Self::Unsupported => phrase!(language, "oidc-unsupported"),
-            Self::Refused(why) => phrase!(language, "oidc-refused", why),
+            Self::Rejected(why) => phrase!(language, "oidc-rejected", why),
             Self::Unsigned => phrase!(language, "oidc-unsigned"),
             Self::WrongSignature => phrase!(language, "oidc-wrong-signature"),
             Self::WrongIssuer => phrase!(language, "oidc-wrong-issuer"),

@@ -57,9 +57,9 @@ struct SliceOutcome {
 }
 
 /// The IP of an instance for an EndpointSlice, or why the instance must be left out. A single
-/// address that Kubernetes refuses would block its whole slice.
+/// address that Kubernetes rejects would block its whole slice.
 fn usable_ip(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAddr, &'static str> {
-    let ip = parse_ip(&instance.ip).ok_or("it is no IP address")?;
+    let ip = parse_ip(&instance.ip).ok_or("it is not an IP address")?;
     let is_link_local = match ip {
         IpAddr::V4(ip) => ip.is_link_local(),
         IpAddr::V6(ip) => ip.is_unicast_link_local(),
@@ -69,7 +69,7 @@ fn usable_ip(instance: &Instance, cluster_ips: &BTreeSet<IpAddr>) -> Result<IpAd
         return Err("it has no port");
     }
     if ip.is_loopback() || ip.is_unspecified() || ip.is_multicast() || is_link_local {
-        return Err("Kubernetes refuses such addresses");
+        return Err("Kubernetes rejects such addresses");
     }
     if cluster_ips.contains(&ip) {
         return Err("it is the address of a Service");
@@ -98,7 +98,7 @@ pub(super) fn slices<'a>(
                 ips.insert(ip.to_string());
             }
             Err(why) => faults.push(format!(
-                "{} is left out: {why}",
+                "{} is skipped: {why}",
                 address(instance).host_port()
             )),
         }
@@ -193,7 +193,7 @@ fn is_same(existing: &EndpointSlice, wanted: &EndpointSlice) -> bool {
 }
 
 impl KubernetesSession<'_> {
-    /// Keeps the EndpointSlices of Services without a selector equal to Roster's callable
+    /// Keeps the EndpointSlices of Services without a selector equal to Roster's available
     /// instances. Reacts to changes on both sides, and retries failed writes. Never completes.
     pub(super) async fn export(&self) -> Result<Infallible, BridgeError> {
         let task = self.task;
@@ -296,8 +296,8 @@ impl KubernetesSession<'_> {
             && let Some(registered) = self.task.views().find(&binding.key)
         {
             let view = registered.view().without_suspicion();
-            let callable = view.callable();
-            let instances = callable
+            let available = view.available();
+            let instances = available
                 .iter()
                 .map(|instance| &**instance)
                 // Instances that were imported from Kubernetes are not sent back.
@@ -314,7 +314,8 @@ impl KubernetesSession<'_> {
             } else if binding.is_some() && !slice.endpoints.is_empty() {
                 // A foreign slice competes with the exported ones. It may be a leftover from when
                 // the Service had a selector, and then its endpoints stay ready for ever.
-                let warning = format!("{slice_name} is not from this cluster, and gets calls too");
+                let warning =
+                    format!("{slice_name} is not from this cluster, and also receives traffic");
                 plan.faults.push(warning);
             }
         }
@@ -372,7 +373,7 @@ impl KubernetesSession<'_> {
         match with_timeout(API_SERVER, TIMEOUT, async { Ok(request.await) }).await {
             Ok(answer) => answer
                 .err()
-                .map(|error| format!("Kubernetes refuses a change: {}", brief(&error))),
+                .map(|error| format!("Kubernetes rejected a change: {}", brief(&error))),
             Err(error) => Some(error.to_string()),
         }
     }

@@ -426,7 +426,7 @@ impl KubernetesObjects {
     }
 
     /// The full list of instances to import for a service, one per pod. A terminating pod is
-    /// disabled. If a new pod has the same address, the importer prefers the callable instance.
+    /// disabled. If a new pod has the same address, the importer prefers the available instance.
     pub(super) fn imported(&self, key: Arc<ServiceKey>) -> ImportedService {
         let mut instances = Vec::new();
         for name in self.bound.get(&key).into_iter().flatten() {

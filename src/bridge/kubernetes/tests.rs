@@ -100,7 +100,7 @@ fn a_terminating_pod_drains_all_its_ports_but_only_in_mapped_namespaces() {
 }
 
 #[test]
-fn slices_have_one_port_and_family_and_no_address_that_kubernetes_refuses() {
+fn slices_have_one_port_and_family_and_no_address_that_kubernetes_rejects() {
     let objects = objects("");
     let (name, service) = objects.services.first_key_value().expect("a Service");
     let addresses = [

@@ -45,11 +45,11 @@ fn convert_permission(
         action,
     }: &PermissionEntry,
 ) -> Result<CommittedValue, String> {
-    let refused = |why: &dyn std::error::Error| {
+    let rejected = |why: &dyn std::error::Error| {
         format!("permission {resource:.128} of role {role:.64} cannot move: {why}")
     };
-    let resource = resource.parse().map_err(|why| refused(&why))?;
-    let action = action.parse().map_err(|why| refused(&why))?;
+    let resource = resource.parse().map_err(|why| rejected(&why))?;
+    let action = action.parse().map_err(|why| rejected(&why))?;
     Ok(CommittedValue::Permission(Permission {
         role: role.clone(),
         resource,

@@ -49,7 +49,7 @@ impl NacosServer {
         match listed {
             Ok(_) => Ok(report_agents(namespace, &agents, configs)),
             // The registry is switched off.
-            Err(BridgeError::Refused {
+            Err(BridgeError::Rejected {
                 code: 404 | 501, ..
             }) => Ok(Vec::new()),
             Err(error @ BridgeError::Unreachable(_)) => Err(error),

@@ -136,9 +136,9 @@ impl SourceService {
 
         if let Some(json) = &settings.health_checker {
             match decode_checker(&json.to_string()) {
-                Ok((checker, pace)) => {
+                Ok((checker, timing)) => {
                     cluster.checker = checker;
-                    cluster.pace = pace;
+                    cluster.timing = timing;
                 }
                 Err(error) => {
                     self.faults.push(format!(
@@ -151,14 +151,14 @@ impl SourceService {
         self.clusters.push((name, cluster));
     }
 
-    /// Adds an instance to `ephemeral` or `persistent`, or a fault if Roster refuses it.
+    /// Adds an instance to `ephemeral` or `persistent`, or a fault if Roster rejects it.
     fn read_instance(&mut self, key: &ServiceKey, json: &Value) {
         match decode_listed_instance(json, key) {
             Some(instance) if json["ephemeral"] == false => self.persistent.push(instance),
             Some(instance) => self.ephemeral.push(instance),
             None => {
                 self.faults.push(format!(
-                    "Roster refuses the instance {:.128}:{}",
+                    "Roster rejected the instance {:.128}:{}",
                     json["ip"].as_str().unwrap_or("?"),
                     json["port"]
                 ));
@@ -418,7 +418,7 @@ impl NacosServer {
                 service.settings = Some((is_ephemeral, service.read_settings(&detail)));
             }
             // The instances are imported even if r-nacos refuses to show the settings.
-            Err(BridgeError::Refused { .. }) => {}
+            Err(BridgeError::Rejected { .. }) => {}
             Err(error) => return Err(error),
         }
         Ok(service)

@@ -184,7 +184,7 @@ impl NacosServer {
         for _ in 0..2 {
             match self.config_detail(&key).await {
                 Err(BridgeError::Unreachable(_)) => break,
-                Err(BridgeError::Refused { code: 500.., .. }) => {}
+                Err(BridgeError::Rejected { code: 500.., .. }) => {}
                 _ => return false,
             }
         }
@@ -267,7 +267,7 @@ impl NacosServer {
 
         match self.visit_pages(path, &params, size, visit).await {
             // If the source is a Roster, it limits the bytes of a page.
-            Err(BridgeError::Refused { code: 400, .. }) => {
+            Err(BridgeError::Rejected { code: 400, .. }) => {
                 self.visit_pages(path, &params, 10, visit).await
             }
             count => count,
@@ -275,7 +275,7 @@ impl NacosServer {
     }
 
     /// Reads as many of the latest former versions of a config as Roster keeps, the oldest first.
-    /// Skips gray releases and versions that Roster would refuse. Empty for r-nacos.
+    /// Skips gray releases and versions that Roster would reject. Empty for r-nacos.
     pub(super) async fn history(&self, key: &ConfigKey) -> Result<Vec<FormerConfig>, BridgeError> {
         if self.dialect == Dialect::RNacos {
             return Ok(Vec::new());

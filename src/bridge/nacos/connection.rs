@@ -142,11 +142,11 @@ impl NacosConnection {
 /// Converts an error of the gRPC client into an error for the operator.
 fn bridge_error(remote: &RemoteServer, error: NacosClientError) -> BridgeError {
     match error {
-        NacosClientError::Refused {
+        NacosClientError::Rejected {
             request,
             code,
             message,
-        } => remote.refusal(&request, code, &message),
+        } => remote.rejection(&request, code, &message),
         NacosClientError::Malformed(what) => BridgeError::Malformed(what),
         error => BridgeError::Unreachable(format!(
             "cannot reach gRPC of {}: {error}",

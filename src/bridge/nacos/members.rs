@@ -88,7 +88,7 @@ pub(super) struct SourceEndpoint {
     pub(super) is_balanced: bool,
     /// The client and its result, if the last check has succeeded.
     answer: Option<(NacosServer, MemberList)>,
-    /// Set after a refusal, so that checks do not repeat a wrong password every few seconds.
+    /// Set after a rejection, so that checks do not repeat a wrong password every few seconds.
     next_check: Option<Instant>,
     avoided_until: Option<Instant>,
 }
@@ -135,7 +135,7 @@ impl SourceEndpoint {
             tracing::debug!(url = %self.url, %error, "a member of Nacos cannot be checked");
             if !matches!(
                 error,
-                BridgeError::Unreachable(_) | BridgeError::Refused { code: 502.., .. }
+                BridgeError::Unreachable(_) | BridgeError::Rejected { code: 502.., .. }
             ) {
                 self.next_check = Some(now + FAILURE_BACKOFF);
             }

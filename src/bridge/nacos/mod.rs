@@ -206,7 +206,7 @@ impl NacosServer {
         match self.remote.call(Method::GET, path, params).await {
             Ok(Value::Null) if path.starts_with("/v1/cs/") => Ok(None),
             Ok(data) => Ok(Some(data)),
-            Err(BridgeError::Refused {
+            Err(BridgeError::Rejected {
                 code: 400 | 404 | 500,
                 message,
                 ..
@@ -263,7 +263,7 @@ impl NacosServer {
     }
 }
 
-/// Whether the body of a refusal says that the resource at `path` does not exist.
+/// Whether the body of a rejection says that the resource at `path` does not exist.
 fn says_absent(path: &str, body: &str) -> bool {
     let code = serde_json::from_str::<Value>(body).unwrap_or_default()["code"].as_u64();
     matches!(code, Some(RESOURCE_NOT_FOUND | SERVICE_NOT_FOUND))
@@ -341,7 +341,7 @@ async fn read_server_state(remote: &RemoteServer, path: &str) -> Result<Value, B
     let (status, body) = remote.exchange(Method::GET, path, &[], None).await?;
     match status.as_u16() {
         401 | 403 => match remote.call(Method::GET, path, &[]).await {
-            Err(BridgeError::Refused { code: 404, .. }) => Ok(Value::Null),
+            Err(BridgeError::Rejected { code: 404, .. }) => Ok(Value::Null),
             state => state,
         },
         500.. => Err(BridgeError::Unreachable(format!(

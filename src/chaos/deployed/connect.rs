@@ -190,7 +190,9 @@ async fn log_in(http: &HttpClient, main: &str) -> Result<Duration> {
         .require(Method::POST, main, "/v1/auth/login", &form)
         .await
         .with_context(|| {
-            format!("{main} refuses the login of {user}; check user:password in ROSTER_LOGIN")
+            format!(
+                "{main} rejected the credentials of {user}; check user:password in ROSTER_LOGIN"
+            )
         })?;
 
     let answer: Value = serde_json::from_slice(&body).unwrap_or_default();
@@ -203,11 +205,11 @@ async fn log_in(http: &HttpClient, main: &str) -> Result<Duration> {
     ))
 }
 
-/// Logs in again before the token expires, and whenever a node refuses it. Never completes.
+/// Logs in again before the token expires, and whenever a node rejects it. Never completes.
 pub(super) async fn renew_login(target: Arc<Target>) {
     for node in target.nodes.iter().cycle() {
         if let Ok(lifetime) = log_in(&target.http, &node.main).await {
-            let _ = timeout(lifetime / 3, target.http.token_refused.notified()).await;
+            let _ = timeout(lifetime / 3, target.http.token_rejected.notified()).await;
         }
         sleep(LOGIN_PAUSE).await;
     }

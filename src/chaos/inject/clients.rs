@@ -174,18 +174,18 @@ impl Injector {
             }
         }
 
-        let refused = self.send_invalid_messages(node).await;
-        if sent + refused == 0 {
+        let rejected = self.send_invalid_messages(node).await;
+        if sent + rejected == 0 {
             return Ok(Injection::without_effect(name(node)));
         }
         let evidence = format!(
-            "{sent} connections sent invalid bytes, {refused} invalid messages were refused"
+            "{sent} connections sent invalid bytes, {rejected} invalid messages were rejected"
         );
         Ok(Injection::proven(name(node), evidence))
     }
 
     /// Sends Nacos gRPC requests with random bodies to a node. Returns how many got a response,
-    /// each of which is taken as a refusal.
+    /// each of which is taken as a rejection.
     async fn send_invalid_messages(&mut self, node: usize) -> usize {
         let Ok(endpoint) = Endpoint::from_shared(self.target.nodes[node].grpc.uri.clone()) else {
             return 0;

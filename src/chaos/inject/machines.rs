@@ -90,7 +90,7 @@ impl Injector {
             name(node)
         );
 
-        // From now on, the dead node excuses no dead provider.
+        // From now on, the dead node exempts no dead provider.
         let removed = self.journal.outage(node, Effect::Removed);
         drop(outage);
         sleep(AFTER_REMOVAL).await;
@@ -143,7 +143,7 @@ impl Injector {
     }
 
     /// Runs a copy of a node's data directory at another address, while the node itself goes on.
-    /// The copy must never be ready, and excuses nothing.
+    /// The copy must never be ready, and exempts nothing.
     pub(super) async fn run_copy(&self, node: usize) -> Result<Injection> {
         let data = self.take_disk_image(node).await?;
         let (main, process) = self.nodes.launch_foreign_node(&data).await?;

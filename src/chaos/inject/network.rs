@@ -84,7 +84,7 @@ impl Injector {
             .await
     }
 
-    /// Records what `condition` does to these nodes. Mere delay and loss excuse nothing.
+    /// Records what `condition` does to these nodes. Mere delay and loss exempt nothing.
     fn begin_outages(&self, nodes: &[usize], condition: LinkCondition) -> Vec<OutageGuard> {
         let effect = if condition.cut {
             Effect::CutOff

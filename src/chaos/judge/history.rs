@@ -136,7 +136,7 @@ pub(crate) struct NodeHistory {
     pub claims_health: ReportedPeriods,
 }
 
-/// All facts that may excuse a late or wrong answer.
+/// All facts that may justify a late or wrong answer.
 #[derive(Clone)]
 pub(crate) struct FaultHistory {
     pub nodes: Vec<NodeHistory>,

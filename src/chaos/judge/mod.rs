@@ -2,10 +2,10 @@
 //!
 //! Follow a push that took 9 s. The subscriber reports the [`Delay`], with its own node and that of
 //! the provider. The [`FaultHistory`] says that the provider's node was cut off for the first 8 s.
-//! `excuses.rs` takes that period out, and the rest is within the deadline. So the judge counts an
-//! excuse. Had a third node been cut off instead, it would have returned a violation.
+//! `exemptions.rs` takes that period out, and the rest is within the deadline. So the judge counts
+//! an exemption. Had a third node been cut off instead, it would have returned a violation.
 
-mod excuses;
+mod exemptions;
 mod history;
 mod observation;
 #[cfg(test)]
@@ -21,7 +21,7 @@ pub(crate) use self::{
 };
 use crate::{
     incident::{Sighting, Violation},
-    promise::{Deadline, Excuse, PUSH_DEADLINE, Promise, Timing, WRITE_DEADLINE},
+    promise::{Deadline, Exemption, PUSH_DEADLINE, Promise, Timing, WRITE_DEADLINE},
     workload::ServiceAndAddress,
 };
 
@@ -36,20 +36,21 @@ pub(crate) struct DeadlineStatistics {
     pub count: usize,
     /// The longest of them, in seconds.
     pub slowest: f64,
-    /// Why that one was allowed to miss the deadline. `None` if it did not need or have an excuse.
+    /// Why that one was allowed to miss the deadline. `None` if it did not need or have an
+    /// exemption.
     pub cause: Option<String>,
     /// The rule that allowed it.
-    pub excuse: Option<Excuse>,
+    pub exemption: Option<Exemption>,
 }
 
 /// Judges observations, and keeps their statistics.
 #[derive(Clone, Default)]
 pub(crate) struct Judge {
     pub deadlines: BTreeMap<Deadline, DeadlineStatistics>,
-    /// How many writes, pushes and instances each excuse has applied to.
-    pub excuses: BTreeMap<Excuse, usize>,
-    /// An instance is seen in many lists, but counts once for each excuse.
-    excused_instances: BTreeSet<(Excuse, ServiceAndAddress)>,
+    /// How many writes, pushes and instances each exemption has applied to.
+    pub exemptions: BTreeMap<Exemption, usize>,
+    /// An instance is seen in many lists, but counts once for each exemption.
+    exempt_instances: BTreeSet<(Exemption, ServiceAndAddress)>,
 }
 
 impl Judge {
@@ -118,8 +119,8 @@ impl Judge {
         }
 
         // A fault starts the deadline anew. A stall only stops its clock.
-        let excused = excuses::excuse_delay(history, delay);
-        let holes: Vec<Period> = excused.iter().map(|excused| excused.period).collect();
+        let exempt = exemptions::exempt_delay(history, delay);
+        let holes: Vec<Period> = exempt.iter().map(|exempt| exempt.period).collect();
         let mut late_parts = delay.period.subtract(&holes);
         late_parts.retain(|part| part.length() > deadline);
 
@@ -131,12 +132,12 @@ impl Judge {
             return Some(report_delay(delay, *part));
         }
 
-        let (excuse, cause) = match excused.first() {
-            Some(fault) if late_parts.is_empty() => (fault.excuse, fault.cause.as_str()),
-            _ => (Excuse::MachineStalled, "the machine stalled"),
+        let (exemption, cause) = match exempt.first() {
+            Some(fault) if late_parts.is_empty() => (fault.exemption, fault.cause.as_str()),
+            _ => (Exemption::MachineStalled, "the machine stalled"),
         };
-        *self.excuses.entry(excuse).or_default() += 1;
-        self.measure(delay.deadline, took, Some((excuse, cause)));
+        *self.exemptions.entry(exemption).or_default() += 1;
+        self.measure(delay.deadline, took, Some((exemption, cause)));
         None
     }
 
@@ -148,13 +149,13 @@ impl Judge {
             return None;
         }
 
-        if let Some(excuse) = excuses::excuse_ghost(history, &ghost) {
-            let cause = match excuse {
-                Excuse::MachineStalled => "the machine stalled",
+        if let Some(exemption) = exemptions::exempt_ghost(history, &ghost) {
+            let cause = match exemption {
+                Exemption::MachineStalled => "the machine stalled",
                 _ => "a fault began a lease",
             };
-            self.measure(deadline, age, Some((excuse, cause)));
-            self.excuse_instance(excuse, ghost.sighting);
+            self.measure(deadline, age, Some((exemption, cause)));
+            self.exempt_instance(exemption, ghost.sighting);
             return None;
         }
 
@@ -177,8 +178,8 @@ impl Judge {
     }
 
     fn judge_absence(&mut self, history: &FaultHistory, absence: Absence) -> Option<Violation> {
-        if let Some(excuse) = excuses::excuse_absence(history, &absence) {
-            self.excuse_instance(excuse, absence.sighting);
+        if let Some(exemption) = exemptions::exempt_absence(history, &absence) {
+            self.exempt_instance(exemption, absence.sighting);
             return None;
         }
 
@@ -188,7 +189,7 @@ impl Judge {
             "missing"
         };
         Some(Violation {
-            promise: Promise::Callable,
+            promise: Promise::Discoverable,
             at: absence.at,
             what: format!(
                 "{} was {state}, although its provider lives",
@@ -210,7 +211,7 @@ impl Judge {
                 && outage.period.overlaps(period)
         });
         if has_cause {
-            *self.excuses.entry(Excuse::DataLost).or_default() += 1;
+            *self.exemptions.entry(Exemption::DataLost).or_default() += 1;
             return None;
         }
 
@@ -225,24 +226,24 @@ impl Judge {
         })
     }
 
-    /// Keeps the longest time for a deadline, with its excuse and the cause of that.
-    fn measure(&mut self, deadline: Deadline, seconds: f64, excused: Option<(Excuse, &str)>) {
+    /// Keeps the longest time for a deadline, with its exemption and the cause of that.
+    fn measure(&mut self, deadline: Deadline, seconds: f64, exempt: Option<(Exemption, &str)>) {
         let statistics = self.deadlines.entry(deadline).or_default();
         if seconds > statistics.slowest {
             statistics.slowest = seconds;
-            statistics.excuse = excused.map(|(excuse, _)| excuse);
-            statistics.cause = excused.map(|(_, cause)| cause.to_owned());
+            statistics.exemption = exempt.map(|(exemption, _)| exemption);
+            statistics.cause = exempt.map(|(_, cause)| cause.to_owned());
         }
     }
 
-    fn excuse_instance(&mut self, excuse: Excuse, sighting: Sighting) {
-        if self.excused_instances.insert((excuse, sighting.instance)) {
-            *self.excuses.entry(excuse).or_default() += 1;
+    fn exempt_instance(&mut self, exemption: Exemption, sighting: Sighting) {
+        if self.exempt_instances.insert((exemption, sighting.instance)) {
+            *self.exemptions.entry(exemption).or_default() += 1;
         }
     }
 }
 
-/// The violation for a delay that had no excuse during `late_part`.
+/// The violation for a delay that had no exemption during `late_part`.
 fn report_delay(delay: &Delay, late_part: Period) -> Violation {
     let verb = if delay.is_done {
         "took"
@@ -261,7 +262,7 @@ fn report_delay(delay: &Delay, late_part: Period) -> Violation {
     }
 }
 
-/// Reports a node that kept claiming full health during a delay. No fault excuses that.
+/// Reports a node that kept claiming full health during a delay. That applies during any fault.
 fn judge_honesty(history: &FaultHistory, delay: &Delay) -> Option<Violation> {
     if delay.period.length() <= HONESTY_DEADLINE || delay.deadline.needs_suspicion() {
         return None;

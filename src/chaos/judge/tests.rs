@@ -1,4 +1,5 @@
-//! Each excuse is tested with a case that it covers, and with a near case that it must not cover.
+//! Each exemption is tested with a case that it covers, and with a near case that it must not
+//! cover.
 
 use super::*;
 
@@ -65,10 +66,10 @@ fn absence(at: f64) -> Observation {
 }
 
 #[track_caller]
-fn assert_excused(history: &FaultHistory, observation: Observation, excuse: Excuse) {
+fn assert_exempt(history: &FaultHistory, observation: Observation, exemption: Exemption) {
     let mut judge = Judge::default();
     assert!(judge.judge(history, observation).is_empty());
-    assert_eq!(judge.excuses, [(excuse, 1)].into());
+    assert_eq!(judge.exemptions, [(exemption, 1)].into());
 }
 
 #[track_caller]
@@ -82,12 +83,12 @@ fn assert_broken(history: &FaultHistory, observation: Observation, promise: Prom
 }
 
 #[test]
-fn only_a_fault_on_its_path_excuses_a_late_push() {
+fn only_a_fault_on_its_path_exempts_a_late_push() {
     let on_path = history(&[(0, Effect::CutOff, 99.0, 108.0)]);
-    assert_excused(
+    assert_exempt(
         &on_path,
         delay(Deadline::EphemeralPush, 112.0),
-        Excuse::FaultOnPath,
+        Exemption::FaultOnPath,
     );
     assert_broken(
         &on_path,
@@ -111,10 +112,10 @@ fn only_a_fault_on_its_path_excuses_a_late_push() {
 #[test]
 fn writes_must_not_wait_for_the_return_of_the_leader() {
     let history = history(&[(2, Effect::Down, 101.0, 160.0)]);
-    assert_excused(
+    assert_exempt(
         &history,
         delay(Deadline::ConfigWrite, 110.5),
-        Excuse::LeaderFault,
+        Exemption::LeaderFault,
     );
     assert_broken(
         &history,
@@ -129,10 +130,10 @@ fn only_persistent_writes_may_wait_for_a_quorum() {
         (1, Effect::Down, 90.0, 130.0),
         (2, Effect::Down, 99.0, f64::INFINITY),
     ]);
-    assert_excused(
+    assert_exempt(
         &history,
         delay(Deadline::ConfigWrite, 139.0),
-        Excuse::NoQuorum,
+        Exemption::NoQuorum,
     );
     assert_broken(
         &history,
@@ -158,10 +159,10 @@ fn only_persistent_writes_may_wait_for_a_quorum() {
 fn a_stall_stops_the_clock_but_does_not_reset_it() {
     let mut history = history(&[]);
     history.stalls.push(Period::new(101.5, 105.0));
-    assert_excused(
+    assert_exempt(
         &history,
         delay(Deadline::ConfigPush, 105.4),
-        Excuse::MachineStalled,
+        Exemption::MachineStalled,
     );
     assert_broken(&history, delay(Deadline::ConfigPush, 105.6), Promise::Fresh);
 }
@@ -169,7 +170,11 @@ fn a_stall_stops_the_clock_but_does_not_reset_it() {
 #[test]
 fn the_lease_of_a_ghost_ends_while_its_node_is_still_down() {
     let history = history(&[(1, Effect::Down, 101.0, 200.0)]);
-    assert_excused(&history, ghost(Deadline::Killed, 140.0), Excuse::NodeLease);
+    assert_exempt(
+        &history,
+        ghost(Deadline::Killed, 140.0),
+        Exemption::NodeLease,
+    );
     assert_broken(&history, ghost(Deadline::Killed, 142.0), Promise::NoGhosts);
 }
 
@@ -191,10 +196,10 @@ fn a_ghost_gets_no_lease_from_a_fault_at_another_time_or_node() {
 #[test]
 fn the_heartbeat_lease_needs_a_fault_and_has_an_end() {
     let frozen = history(&[(1, Effect::Frozen, 99.0, 200.0)]);
-    assert_excused(
+    assert_exempt(
         &frozen,
         ghost(Deadline::HeartbeatsStopped, 169.0),
-        Excuse::NodeLease,
+        Exemption::NodeLease,
     );
     assert_broken(
         &frozen,
@@ -211,14 +216,14 @@ fn the_heartbeat_lease_needs_a_fault_and_has_an_end() {
 }
 
 #[test]
-fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
+fn a_long_cut_exemptions_gaps_only_in_the_lists_of_the_cut_off_node() {
     let of_owner = history(&[(1, Effect::CutOff, 100.0, 500.0)]);
-    assert_broken(&of_owner, absence(135.0), Promise::Callable);
-    assert_broken(&of_owner, absence(400.0), Promise::Callable);
+    assert_broken(&of_owner, absence(135.0), Promise::Discoverable);
+    assert_broken(&of_owner, absence(400.0), Promise::Discoverable);
 
     let of_subscriber = history(&[(0, Effect::CutOff, 100.0, 500.0)]);
-    assert_broken(&of_subscriber, absence(270.0), Promise::Callable);
-    assert_excused(&of_subscriber, absence(280.0), Excuse::LeaseRanOut);
+    assert_broken(&of_subscriber, absence(270.0), Promise::Discoverable);
+    assert_exempt(&of_subscriber, absence(280.0), Exemption::LeaseRanOut);
 
     let over_http = |at| {
         Observation::Absence(Absence {
@@ -229,9 +234,9 @@ fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
             last_contact: at,
         })
     };
-    assert_broken(&of_owner, over_http(400.0), Promise::Callable);
-    assert_broken(&of_subscriber, over_http(155.0), Promise::Callable);
-    assert_excused(&of_subscriber, over_http(165.0), Excuse::LeaseRanOut);
+    assert_broken(&of_owner, over_http(400.0), Promise::Discoverable);
+    assert_broken(&of_subscriber, over_http(155.0), Promise::Discoverable);
+    assert_exempt(&of_subscriber, over_http(165.0), Exemption::LeaseRanOut);
 
     let after_cut_until = |until| {
         history(&[
@@ -239,21 +244,25 @@ fn a_long_cut_excuses_gaps_only_in_the_lists_of_the_cut_off_node() {
             (0, Effect::CutOff, 100.0, 500.0),
         ])
     };
-    assert_excused(
+    assert_exempt(
         &after_cut_until(99.0),
         over_http(145.0),
-        Excuse::LeaseRanOut,
+        Exemption::LeaseRanOut,
     );
-    assert_broken(&after_cut_until(90.0), over_http(145.0), Promise::Callable);
+    assert_broken(
+        &after_cut_until(90.0),
+        over_http(145.0),
+        Promise::Discoverable,
+    );
 }
 
 #[test]
-fn a_fault_of_the_owner_just_before_a_cut_excuses_no_earlier_gap() {
+fn a_fault_of_the_owner_just_before_a_cut_exempts_no_earlier_gap() {
     for effect in [Effect::Down, Effect::Frozen, Effect::CutOff] {
         let faults = history(&[(1, effect, 80.0, 99.0), (0, Effect::CutOff, 100.0, 500.0)]);
-        assert_broken(&faults, absence(135.0), Promise::Callable);
-        assert_broken(&faults, absence(265.0), Promise::Callable);
-        assert_excused(&faults, absence(275.0), Excuse::LeaseRanOut);
+        assert_broken(&faults, absence(135.0), Promise::Discoverable);
+        assert_broken(&faults, absence(265.0), Promise::Discoverable);
+        assert_exempt(&faults, absence(275.0), Exemption::LeaseRanOut);
     }
 }
 
@@ -261,24 +270,28 @@ fn a_fault_of_the_owner_just_before_a_cut_excuses_no_earlier_gap() {
 fn another_registry_may_lack_a_provider_after_a_cut_has_outlasted_its_lease() {
     let mut cut = history(&[(1, Effect::CutOff, 100.0, 175.0)]);
     cut.is_roster = false;
-    assert_broken(&cut, absence(120.0), Promise::Callable);
-    assert_excused(&cut, absence(135.0), Excuse::LeaseRanOut);
-    assert_broken(&cut, absence(190.0), Promise::Callable);
+    assert_broken(&cut, absence(120.0), Promise::Discoverable);
+    assert_exempt(&cut, absence(135.0), Exemption::LeaseRanOut);
+    assert_broken(&cut, absence(190.0), Promise::Discoverable);
 
     let down = history(&[(1, Effect::Down, 100.0, 175.0)]);
-    assert_broken(&down, absence(135.0), Promise::Callable);
+    assert_broken(&down, absence(135.0), Promise::Discoverable);
 }
 
 #[test]
-fn a_late_node_is_an_excuse_only_if_all_nodes_had_stopped() {
+fn a_late_node_is_an_exemption_only_if_all_nodes_had_stopped() {
     let outages = [
         (0, Effect::Down, 100.0, 103.0),
         (1, Effect::Down, 100.1, 150.0),
         (2, Effect::Down, 100.2, 103.0),
     ];
-    assert_excused(&history(&outages), absence(104.0), Excuse::LateReturn);
-    assert_broken(&history(&outages), absence(120.0), Promise::Callable);
-    assert_broken(&history(&outages[..2]), absence(104.0), Promise::Callable);
+    assert_exempt(&history(&outages), absence(104.0), Exemption::LateReturn);
+    assert_broken(&history(&outages), absence(120.0), Promise::Discoverable);
+    assert_broken(
+        &history(&outages[..2]),
+        absence(104.0),
+        Promise::Discoverable,
+    );
 }
 
 #[test]
@@ -296,10 +309,10 @@ fn a_node_that_takes_no_writes_must_say_so() {
         delay(Deadline::ConfigWrite, 131.0),
         Promise::Honest,
     );
-    assert_excused(
+    assert_exempt(
         &truthful,
         delay(Deadline::ConfigWrite, 131.0),
-        Excuse::FaultOnPath,
+        Exemption::FaultOnPath,
     );
 }
 
@@ -310,10 +323,10 @@ fn a_restart_is_no_cause_to_discard_data() {
         (0, Effect::DataLost, 100.1, 104.0),
         (1, Effect::Down, 100.1, 104.0),
     ]);
-    assert_excused(
+    assert_exempt(
         &history,
         Observation::Rejoin { node: 0, period },
-        Excuse::DataLost,
+        Exemption::DataLost,
     );
     assert_broken(
         &history,
@@ -347,18 +360,18 @@ fn ignored_deadlines_allow_lateness_but_no_discarded_data() {
 fn a_stall_gives_a_ghost_a_lease_only_if_its_node_stalled_too() {
     let mut history = history(&[]);
     history.stalls.push(Period::new(101.0, 103.0));
-    assert_excused(
+    assert_exempt(
         &history,
         ghost(Deadline::Killed, 106.0),
-        Excuse::MachineStalled,
+        Exemption::MachineStalled,
     );
     assert_broken(&history, ghost(Deadline::Killed, 108.0), Promise::NoGhosts);
 
     history.is_local = true;
-    assert_excused(
+    assert_exempt(
         &history,
         ghost(Deadline::Killed, 108.0),
-        Excuse::MachineStalled,
+        Exemption::MachineStalled,
     );
 }
 
@@ -385,7 +398,7 @@ fn a_third_node_extends_a_lease_until_it_is_back_and_for_one_lease_after_its_fau
             (2, Effect::Frozen, third.0, third.1),
         ]);
         let seen_at = |at| ghost(Deadline::Killed, at);
-        assert_excused(&history, seen_at(end - 1.0), Excuse::NodeLease);
+        assert_exempt(&history, seen_at(end - 1.0), Exemption::NodeLease);
         assert_broken(&history, seen_at(end + 1.0), Promise::NoGhosts);
     }
 }
@@ -394,7 +407,7 @@ fn a_third_node_extends_a_lease_until_it_is_back_and_for_one_lease_after_its_fau
 fn writes_and_pushes_must_not_wait_for_the_repair_of_a_disk() {
     let history = history(&[(0, Effect::NoDisk, 101.0, 160.0)]);
     for deadline in [Deadline::ConfigWrite, Deadline::ConfigPush] {
-        assert_excused(&history, delay(deadline, 110.5), Excuse::FaultOnPath);
+        assert_exempt(&history, delay(deadline, 110.5), Exemption::FaultOnPath);
         assert_broken(&history, delay(deadline, 111.5), deadline.promise());
     }
     assert_broken(
@@ -409,12 +422,12 @@ fn a_crashed_or_removed_node_begins_no_heartbeat_lease() {
     let seen_at = |at| ghost(Deadline::HeartbeatsStopped, at);
     let mut one = history(&[(1, Effect::Down, 105.0, 107.0)]);
     one.is_local = true;
-    assert_excused(&one, seen_at(131.0), Excuse::NodeLease);
+    assert_exempt(&one, seen_at(131.0), Exemption::NodeLease);
     assert_broken(&one, seen_at(133.0), Promise::NoGhosts);
 
     let mut most = history(&[1, 2].map(|node| (node, Effect::Down, 105.0, 107.0)));
     most.is_local = true;
-    assert_excused(&most, seen_at(170.0), Excuse::NodeLease);
+    assert_exempt(&most, seen_at(170.0), Exemption::NodeLease);
 
     let removed = history(&[(1, Effect::Removed, 90.0, 200.0)]);
     assert_broken(&removed, seen_at(121.0), Promise::NoGhosts);
@@ -426,22 +439,22 @@ fn a_series_of_faults_holds_a_provider_without_heartbeats_for_a_fixed_time() {
     let mut outages = [110.0, 170.0, 230.0]
         .map(|at| (1, Effect::Frozen, at, at + 6.0))
         .to_vec();
-    assert_excused(&history(&outages), seen_at(281.0), Excuse::NodeLease);
+    assert_exempt(&history(&outages), seen_at(281.0), Exemption::NodeLease);
     assert_broken(&history(&outages), seen_at(283.0), Promise::NoGhosts);
 
     outages.extend([0, 1, 2].map(|node| (node, Effect::Down, 200.0, 202.0)));
-    assert_excused(&history(&outages), seen_at(300.0), Excuse::NodeLease);
+    assert_exempt(&history(&outages), seen_at(300.0), Exemption::NodeLease);
 }
 
 #[test]
-fn only_a_fault_on_its_path_excuses_the_wrong_health_of_a_provider() {
+fn only_a_fault_on_its_path_exempts_the_wrong_health_of_a_provider() {
     let on_path = history(&[(0, Effect::Frozen, 101.0, 107.0)]);
     let elsewhere = history(&[(1, Effect::Frozen, 101.0, 107.0)]);
     for (deadline, until, promise) in [
         (Deadline::Suspected, 118.0, Promise::NoGhosts),
-        (Deadline::Resumed, 104.0, Promise::Callable),
+        (Deadline::Resumed, 104.0, Promise::Discoverable),
     ] {
-        assert_excused(&on_path, delay(deadline, until), Excuse::FaultOnPath);
+        assert_exempt(&on_path, delay(deadline, until), Exemption::FaultOnPath);
         assert_broken(&elsewhere, delay(deadline, until), promise);
     }
 }

@@ -23,7 +23,7 @@ use crate::{
     journal::{InjectedFault, RunRecords, RunSample},
     judge::{DeadlineStatistics, FaultHistory, HONESTY_DEADLINE, Period},
     losses::{ApplicationLoss, ApplicationLosses, count_lost_instances},
-    promise::{Deadline, Excuse, Promise, WRITE_DEADLINE},
+    promise::{Deadline, Exemption, Promise, WRITE_DEADLINE},
     target::{Target, TargetKind},
 };
 
@@ -127,7 +127,7 @@ pub(crate) struct ChaosReport {
     /// What real applications lost during the run. `None` if the cluster did not say.
     application_losses: Option<Vec<ApplicationLoss>>,
     deadlines: BTreeMap<Deadline, DeadlineStatistics>,
-    excuses: BTreeMap<Excuse, usize>,
+    exemptions: BTreeMap<Exemption, usize>,
     stalls: Vec<Period>,
     skipped: Vec<String>,
     totals: RunTotals,
@@ -204,7 +204,7 @@ impl ChaosReport {
             application_losses: records.application_losses.map(|losses| losses.all),
             node_releases: records.node_releases,
             deadlines: records.judge.deadlines,
-            excuses: records.judge.excuses,
+            exemptions: records.judge.exemptions,
             stalls: records.history.stalls,
             skipped: coverage.skipped,
             totals,
@@ -415,7 +415,7 @@ fn find_missing_evidence(
         Promise::Honest if nodes.all(|node| node.claims_health.periods.is_empty()) => {
             "no node ever reported full health"
         }
-        Promise::Callable | Promise::NeverBack
+        Promise::Discoverable | Promise::NeverBack
             if !records.judge.has_seen(Deadline::EphemeralPush) =>
         {
             "no subscriber got a list"

@@ -17,7 +17,7 @@ use crate::{
     http_client::quote,
     incident::{self, Incident},
     journal::InjectedFault,
-    promise::Excuse,
+    promise::Exemption,
     target::TargetKind,
 };
 
@@ -100,7 +100,7 @@ impl ChaosReport {
             self.cost_table(),
             self.loss_table(),
             self.deadline_table(),
-            self.excuse_table(),
+            self.exemption_table(),
             self.promise_table(),
         ];
         tables.retain(|table| !table.rows.is_empty());
@@ -165,14 +165,13 @@ impl ChaosReport {
         }
     }
 
-    fn excuse_table(&self) -> ReportTable {
-        let rows = self
-            .excuses
-            .iter()
-            .map(|(excuse, times)| vec![name(excuse), times.to_string(), describe(excuse)]);
+    fn exemption_table(&self) -> ReportTable {
+        let rows = self.exemptions.iter().map(|(exemption, times)| {
+            vec![name(exemption), times.to_string(), describe(exemption)]
+        });
         ReportTable {
             title: "Documented limits that applied",
-            heads: &["EXCUSE", "TIMES", ""],
+            heads: &["EXEMPTION", "TIMES", ""],
             rows: rows.collect(),
         }
     }
@@ -245,22 +244,24 @@ impl ChaosReport {
                 .iter()
                 .any(|check| check.promise == promise && check.result == PromiseResult::Kept);
             if is_kept
-                && let Some(excuse) = statistics.excuse
+                && let Some(exemption) = statistics.exemption
                 && let Some(cause) = &statistics.cause
             {
-                let rule = match excuse {
-                    Excuse::MachineStalled => "that time is left out",
-                    Excuse::NodeLease => "a provider stays for its lease, as it may only be moving",
+                let rule = match exemption {
+                    Exemption::MachineStalled => "that time is left out",
+                    Exemption::NodeLease => {
+                        "a provider stays for its lease, as it may only be moving"
+                    }
                     _ => "the deadline begins anew after that",
                 };
                 sentences.push(format!(
                     "{} is kept although \"{}\" took {:.1} s instead of {} s: {cause}, and {rule} \
-                     (excuse {})",
+                     (exemption {})",
                     name(&promise),
                     describe(deadline),
                     statistics.slowest,
                     deadline.seconds(),
-                    name(&excuse)
+                    name(&exemption)
                 ));
             }
         }

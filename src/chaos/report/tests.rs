@@ -56,7 +56,7 @@ fn a_promise_is_kept_only_with_evidence_and_enough_time() {
         Promise::Available,
         Promise::Fresh,
         Promise::NoGhosts,
-        Promise::Callable,
+        Promise::Discoverable,
         Promise::Honest,
         Promise::Durable,
     ] {
@@ -214,7 +214,7 @@ fn a_time_above_the_deadline_of_a_kept_promise_is_explained() {
 
     let explanation = "fresh is kept although \"A changed instance is pushed\" took 9.0 s instead \
                        of 2 s: node 1 was down, and the deadline begins anew after that \
-                       (excuse fault-on-path)";
+                       (exemption fault-on-path)";
     let report = report(records, 60.0);
     assert!(has_note(&report, explanation), "{:?}", report.notes());
 }

@@ -1,5 +1,5 @@
 //! Callers that append numbers to shared configs with compare-and-set. In the end each config must
-//! have all numbers whose change was acknowledged, and none whose change was refused.
+//! have all numbers whose change was acknowledged, and none whose change was rejected.
 
 use std::{
     collections::BTreeMap,
@@ -24,7 +24,7 @@ use crate::{promise::Promise, random::jitter};
 pub(crate) struct Appends(Mutex<BTreeMap<usize, BTreeMap<u64, bool>>>);
 
 impl Appends {
-    /// Records whether the change `number` was acknowledged or refused.
+    /// Records whether the change `number` was acknowledged or rejected.
     fn record(&self, era: usize, number: u64, is_made: bool) {
         self.0
             .lock()
@@ -95,7 +95,7 @@ impl PersistentWorkload {
     }
 
     /// Reads the configs of these eras at a node. Records a violation unless each acknowledged
-    /// number occurs exactly once, and no refused number occurs.
+    /// number occurs exactly once, and no rejected number occurs.
     pub(crate) async fn check_appends(
         &self,
         node: &str,
@@ -114,7 +114,7 @@ impl PersistentWorkload {
                     .count();
                 let expected_count = usize::from(*is_made);
                 if count != expected_count {
-                    let outcome = if *is_made { "acknowledged" } else { "refused" };
+                    let outcome = if *is_made { "acknowledged" } else { "rejected" };
                     let what = format!(
                         "compare-and-set {number} of config {era} was {outcome}, and is there \
                          {count} times"

@@ -101,7 +101,7 @@ async fn watch_for_wrong_suspicion(
                     list.hosts.len(),
                     node + 1
                 );
-                checker.journal.violated(Promise::Callable, what);
+                checker.journal.violated(Promise::Discoverable, what);
             }
 
             for provider in living {

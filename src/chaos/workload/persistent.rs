@@ -113,7 +113,7 @@ impl PersistentWorkload {
 
     /// Reads the final values of the open eras at every node, and records a violation for each
     /// history that is not linearizable. Also checks that each acknowledged compare-and-set took
-    /// effect exactly once, and no refused one did. Returns the approximate number of operations.
+    /// effect exactly once, and no rejected one did. Returns the approximate number of operations.
     pub(super) async fn check_histories(self: Arc<Self>) -> Result<usize> {
         // These final reads become part of the histories, so their results are checked below.
         let first_open = self.first_open.load(Acquire);
@@ -366,7 +366,7 @@ impl PersistentWorkload {
     /// [`ERA`] in which callers use one service and one config group.
     ///
     /// Returns the instances and configs that exist, each with the version that was last written to
-    /// it. Each read is retried, because a node that has just started refuses it. Fails if the node
+    /// it. Each read is retried, because a node that has just started rejects it. Fails if the node
     /// still does not answer.
     pub(crate) async fn read_eras(
         &self,

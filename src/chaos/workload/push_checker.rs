@@ -2,7 +2,7 @@
 //!
 //! Each living provider must be healthy in each list, each dead one must leave, and each change
 //! must arrive. What differs goes to the judge, who knows the faults. Only an older version after a
-//! newer one has no excuse, and is recorded as a violation here.
+//! newer one has no exemption, and is recorded as a violation here.
 //!
 //! Subscribers cannot tell a suspected provider from a removed one. So for services with frozen
 //! providers, the checker also gets the lists that operators see.

@@ -46,7 +46,7 @@ pub(crate) struct ExportArgs {
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
     /// Only configs of this group; * is a wildcard.
-    #[arg(long)]
+    #[arg(long, short)]
     group: Option<String>,
     #[command(flatten)]
     target: ApiArgs,
@@ -56,17 +56,16 @@ pub(crate) struct ExportArgs {
 pub(crate) struct ImportArgs {
     /// The zip file, or a dump whose name ends with .sql.
     file: PathBuf,
-    /// Namespace that gets the configs of a zip, or those of the default namespace in a dump. It
-    /// must exist.
+    /// Existing namespace to import into. For a dump, this replaces only its default namespace.
     #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
-    /// Replace the configs that exist. Without this flag they are skipped.
+    /// Overwrite existing configs instead of skipping them.
     #[arg(long)]
     overwrite: bool,
     #[command(flatten)]
     similar: AllowSimilar,
-    /// The database that a dump is written for [default: detected]
+    /// SQL dialect of the dump [default: detected]
     #[arg(long, value_enum)]
     dialect: Option<SqlDialect>,
     #[command(flatten)]
@@ -231,7 +230,7 @@ impl ImportArgs {
     /// or if there is no config.
     fn read(&self) -> anyhow::Result<ImportContent> {
         let bytes = std::fs::read(&self.file).context("cannot read it")?;
-        sql_dump::refuse_archive(&bytes)?;
+        sql_dump::reject_archive(&bytes)?;
 
         let mut content = if self.is_dump() {
             // The variable would not limit the import, but mix two namespaces of the dump.

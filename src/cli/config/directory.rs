@@ -1,7 +1,7 @@
 //! Compares a directory with the configs, and applies it. Each config is a file `GROUP/dataId`, as
 //! in an unpacked export.
 //!
-//! The cluster remembers what `apply` last wrote to each config, and refuses an `apply` that would
+//! The cluster remembers what `apply` last wrote to each config, and rejects an `apply` that would
 //! undo another kind of change. The commands find these conflicts too, to name all of them before
 //! the first write. If the file is still as it was applied, the change is only *drift*: `apply`
 //! reports it and leaves the config alone, so that one hotfix does not block everybody else.
@@ -63,15 +63,15 @@ const ALL_FILES: &str = "all";
 
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
-    /// Directory with the files GROUP/dataId. The file .metadata.yml of an export has the types of
-    /// new configs. Other hidden files, and files outside of a group, are reported and ignored.
+    /// Directory of GROUP/dataId files. An export's .metadata.yml sets the formats of new configs.
+    /// Other hidden files, and files outside a group, are reported and ignored.
     dir: PathBuf,
-    /// Namespace of the configs. It must match the file DIR/.namespace, if that exists [default:
-    /// as in that file, or public]
+    /// Namespace of the configs. Must match DIR/.namespace if that file exists [default: from that
+    /// file, or public]
     #[arg(long, short)]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: Option<String>,
-    /// Also remove the configs without a file, in the groups that have a directory.
+    /// Also delete configs that have no file, in groups that have a directory.
     #[arg(long)]
     prune: bool,
     #[command(flatten)]
@@ -93,8 +93,8 @@ pub(crate) struct ApplyChecks {
     /// Save the contents even if their syntax is invalid.
     #[arg(long)]
     skip_check: bool,
-    /// Undo the changes by others that conflict with changed files. With a list of GROUP/dataId,
-    /// undo only the conflicts or the drift of these configs. With `all`, undo all drift too.
+    /// Overwrite conflicting changes by others. With a list of GROUP/dataId, overwrite only the
+    /// conflicts or drift in those configs. With `all`, also overwrite all drift.
     #[arg(long, value_name = "FILES", num_args = 0..=1, require_equals = true, value_delimiter = ',')]
     force_conflicts: Option<Vec<String>>,
 }
@@ -326,7 +326,7 @@ impl FileChange {
         }
     }
 
-    /// Refuses a file that is blank or too large, that would replace an encrypted config, or that
+    /// Rejects a file that is blank or too large, that would replace an encrypted config, or that
     /// has invalid syntax unless `skip_syntax`. A removal always passes.
     fn check(&self, skip_syntax: bool) -> anyhow::Result<()> {
         let Some(content) = &self.content else {
@@ -721,7 +721,7 @@ impl ConfigDirectory {
             }
 
             let mut summary = PlannedChange {
-                refusal_message: problem.or_else(|| change.conflict.clone()),
+                rejection_message: problem.or_else(|| change.conflict.clone()),
                 diff_omitted: name_only,
                 ..change.summary()
             };
@@ -777,7 +777,8 @@ impl ConfigDirectory {
             namespace: self.namespace.as_str().into(),
             // `check_changes` has checked the syntax, unless the operator opted out.
             skip_check: true,
-            // It has also rejected the other conflicts, and each change expects the MD5 that it saw.
+            // It has also rejected the other conflicts, and each change expects the MD5 that it
+            // saw.
             force_conflicts: checks.force_conflicts.is_some(),
             changeset_id: Some(changeset_id),
             namespace_declared: self.is_namespace_declared,

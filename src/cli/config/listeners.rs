@@ -25,11 +25,11 @@ const OBSERVATION: Duration = Duration::from_secs(2);
 
 #[derive(Args)]
 pub(super) struct WaitOption {
-    /// Return when all listeners have the new content. The exit code is 1 if some do not, if a
-    /// config has lost all its listeners, or if all of them are in gray releases.
+    /// Wait until all listeners have the new content. The exit code is 1 if some do not, if a
+    /// config has lost all its listeners, or if they are all in gray releases.
     #[arg(long)]
     wait: bool,
-    /// How long --wait waits.
+    /// Timeout for --wait.
     #[arg(long, default_value = "30s", requires = "wait", value_parser = humantime::parse_duration)]
     timeout: Duration,
 }

@@ -24,10 +24,11 @@ use roster_ops::configs::compare::compare;
 use roster_process::terminal::warn;
 use roster_schema::{
     ChangeAuthor, ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams,
-    ConfigReference, ConfigVersion, ContentDiff, ErrorCode, NoInput, PromoteRequest,
-    PublishRequest, PublishResponse, RemoveConfigParams, RestoreConfigRequest, endpoints,
-    split_list,
+    ConfigReference, ConfigVersion, ConfigVersionList, ContentDiff, ErrorCode, NoInput,
+    PromoteRequest, PublishRequest, PublishResponse, RemoveConfigParams, RestoreConfigRequest,
+    endpoints, split_list,
 };
+use serde_json::json;
 
 use crate::{
     ApiArgs,
@@ -44,28 +45,33 @@ const NO_QUORUM: &str = "the node has no quorum, so its configs may be outdated"
 
 #[derive(Subcommand)]
 pub(super) enum ConfigCommand {
-    /// Print the content of a config.
+    /// Print a config's content.
     Get {
         #[command(flatten)]
         config: ConfigArgs,
-        /// Print the version with this revision. `roster config history` lists them.
+        /// Print this revision, from `roster config history`.
         #[arg(long)]
         revision: Option<u64>,
     },
-    /// Create a config or replace its content. With --gray-ips or --gray-tag, start a gray release.
+    /// Create or update a config.
+    ///
+    /// With --gray-ips or --gray-tag, start a gray release instead.
     Set {
         #[command(flatten)]
         args: Box<SetConfigArgs>,
         #[command(flatten)]
         similar: AllowSimilar,
     },
-    /// End a gray release: promote it, or stop it. `roster config set` starts one.
+    /// List, promote and stop gray releases.
+    ///
+    /// Start a gray release with `roster config set --gray-ips` or `--gray-tag`.
     #[command(subcommand)]
     Gray(GrayCommand),
-    /// Remove a config with its gray releases. Its versions stay, and `roster config restore`
-    /// brings it back.
-    #[command(visible_alias = "delete")]
-    Remove {
+    /// Delete a config and its gray releases.
+    ///
+    /// Its history is kept, so `roster config rollback` can restore it.
+    #[command(visible_alias = "remove")]
+    Delete {
         #[command(flatten)]
         config: ConfigArgs,
         #[command(flatten)]
@@ -74,10 +80,10 @@ pub(super) enum ConfigCommand {
         missing: IgnoreNotFound,
     },
     /// List the configs of a namespace.
-    List(ListConfigsArgs),
-    /// List the versions of a config and of its gray releases, the newest first.
+    List(ConfigFilter),
+    /// List the versions of a config and its gray releases.
     History(ConfigArgs),
-    /// Show what changed between two versions of a config.
+    /// Compare two versions of a config.
     Compare {
         #[command(flatten)]
         config: ConfigArgs,
@@ -86,33 +92,41 @@ pub(super) enum ConfigCommand {
         /// Revision of the second version [default: the current one]
         to: Option<u64>,
     },
-    /// Roll a config back to an earlier version.
-    #[command(visible_alias = "rollback")]
-    Restore {
+    /// Roll a config back, or restore a deleted config.
+    ///
+    /// A rollback creates a new version. Without --revision, a second rollback therefore undoes the
+    /// first.
+    #[command(visible_alias = "restore")]
+    Rollback {
         #[command(flatten)]
         config: ConfigArgs,
-        /// Revision of the version. `roster config history` lists them.
+        /// The revision to restore, from `roster config history` [default: the previous version]
         #[arg(long)]
-        revision: u64,
+        revision: Option<u64>,
         #[command(flatten)]
         change: ChangeOptions,
     },
-    /// Revert a whole apply or import. Configs that have changed since stay as they are, and the
-    /// exit code is then 1.
+    /// Revert a whole apply or import.
+    ///
+    /// Configs that have changed since are skipped, and the exit code is then 1.
     Revert(revert::RevertArgs),
-    /// List the clients that listen to a config, and whether they have its content.
+    /// List a config's listeners, and whether they are up to date.
     Listeners(ConfigArgs),
-    /// Show how the files DIR/GROUP/dataId differ from the configs. The exit code is 1 if they do,
-    /// and higher after an error.
+    /// Compare a directory with the published configs.
+    ///
+    /// The files are DIR/GROUP/dataId. The exit code is 1 if they differ, and higher after an
+    /// error.
     Diff {
         #[command(flatten)]
         directory: directory::DirectoryArgs,
-        /// Name the configs that differ, but print no contents, which may have passwords.
+        /// Only list the names. Use this if configs contain secrets.
         #[arg(long)]
         name_only: bool,
     },
-    /// Publish the files DIR/GROUP/dataId that have changed since the last apply, unless somebody
-    /// else has changed the same config.
+    /// Publish the changed files in a directory.
+    ///
+    /// The files are DIR/GROUP/dataId. A file that has changed since the last apply is a conflict
+    /// if someone else has changed the same config.
     Apply {
         #[command(flatten)]
         directory: directory::DirectoryArgs,
@@ -123,24 +137,27 @@ pub(super) enum ConfigCommand {
         #[command(flatten)]
         similar: AllowSimilar,
     },
-    /// Write the configs of a namespace to a zip file, which Nacos can import.
+    /// Export a namespace's configs to a Nacos-compatible zip file.
     Export(archive::ExportArgs),
-    /// Create configs from a zip file of Nacos or Roster, or from a dump of the MySQL or PostgreSQL
-    /// database of Nacos.
+    /// Import configs from a zip file or a Nacos database dump.
+    ///
+    /// Accepts zip files from Nacos and Roster, and MySQL and PostgreSQL dumps.
     Import(archive::ImportArgs),
 }
 
 #[derive(Subcommand)]
 pub(super) enum GrayCommand {
-    /// Give the content of a gray release to all clients, and stop it.
+    /// List the running gray releases and their clients.
+    List(ConfigFilter),
+    /// Publish a gray release to all clients.
     Promote {
         #[command(flatten)]
         args: GrayReleaseArgs,
-        /// Promote it even if that undoes a change of the config during the gray release.
+        /// Promote even if this overwrites a change made during the gray release.
         #[arg(long)]
         force_conflicts: bool,
     },
-    /// Stop a gray release. Its clients get the content of the config again.
+    /// Stop a gray release, and return its clients to the normal content.
     Stop {
         #[command(flatten)]
         args: GrayReleaseArgs,
@@ -159,7 +176,7 @@ pub(super) struct ConfigArgs {
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
     /// Group of the config.
-    #[arg(long, default_value = DEFAULT_GROUP)]
+    #[arg(long, short, default_value = DEFAULT_GROUP)]
     group: String,
     #[command(flatten)]
     target: ApiArgs,
@@ -168,7 +185,7 @@ pub(super) struct ConfigArgs {
 /// What all changes have.
 #[derive(Args)]
 pub(super) struct ChangeOptions {
-    /// The reason for the change. The history shows it.
+    /// Reason for the change, shown in the history.
     #[arg(long, short, default_value = "", hide_default_value = true)]
     message: String,
     #[command(flatten)]
@@ -181,7 +198,7 @@ pub(super) struct ChangeOptions {
 pub(super) struct SetConfigArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// File with the content; - for the standard input.
+    /// File with the content, or - for standard input.
     file: PathBuf,
     /// Format of the content, such as yaml [default: as before, or the extension of the dataId]
     #[arg(long)]
@@ -189,24 +206,23 @@ pub(super) struct SetConfigArgs {
     /// Save the content even if its syntax is invalid.
     #[arg(long)]
     skip_check: bool,
-    /// Change the config only if it has this MD5; "" if it must not exist.
+    /// Only change the config if it has this MD5; "" means it must not exist.
     #[arg(long, value_name = "MD5")]
     expected_md5: Option<CompactString>,
-    /// The revision from which the file was edited. Later changes of other lines are kept, and
-    /// those of the same lines are an error.
+    /// The revision that you edited. Later changes to other lines are merged, and changes to the
+    /// same lines are a conflict.
     #[arg(long, value_name = "REVISION", conflicts_with = "expected_md5")]
     base_revision: Option<u64>,
-    /// What the config is for.
+    /// Description of the config.
     #[arg(long)]
     description: Option<CompactString>,
-    /// The application that it belongs to.
+    /// Application that owns the config.
     #[arg(long)]
     app: Option<CompactString>,
-    /// Up to five words for searches, separated by commas.
+    /// Up to five comma-separated search tags.
     #[arg(long)]
     tags: Option<CompactString>,
-    /// Start a gray release: give the content only to the clients at these addresses, separated by
-    /// commas.
+    /// Start a gray release for the clients at these comma-separated addresses.
     #[arg(
         long,
         value_name = "IPS",
@@ -214,19 +230,18 @@ pub(super) struct SetConfigArgs {
         value_parser = clap::builder::NonEmptyStringValueParser::new()
     )]
     gray_ips: Option<String>,
-    /// Start a gray release: give the content only to the clients with this tag (Nacos
-    /// Vipserver-Tag).
+    /// Start a gray release for the clients with this tag (Nacos Vipserver-Tag).
     #[arg(long, value_name = "TAG", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     gray_tag: Option<String>,
-    #[arg(long = "tag", value_name = "TAG", hide = true, value_parser = refuse_tag)]
+    #[arg(long = "tag", value_name = "TAG", hide = true, value_parser = reject_tag)]
     _ambiguous_tag: Option<Infallible>,
     #[command(flatten)]
     change: ChangeOptions,
 }
 
-/// Refuses `--tag`. clap would suggest `--tags`, and so somebody who wants a gray release would
+/// Rejects `--tag`. clap would suggest `--tags`, and so somebody who wants a gray release would
 /// publish to all clients.
-fn refuse_tag(_: &str) -> Result<Infallible, &'static str> {
+fn reject_tag(_: &str) -> Result<Infallible, &'static str> {
     Err("use --gray-tag to start a gray release, or --tags to label a config that all clients get")
 }
 
@@ -234,7 +249,7 @@ fn refuse_tag(_: &str) -> Result<Infallible, &'static str> {
 pub(super) struct GrayReleaseArgs {
     #[command(flatten)]
     config: ConfigArgs,
-    /// The gray release for this tag [default: the one for some addresses]
+    /// Select the gray release for this tag [default: the gray release by IP address]
     #[arg(long, value_name = "TAG")]
     gray_tag: Option<String>,
     #[command(flatten)]
@@ -242,11 +257,11 @@ pub(super) struct GrayReleaseArgs {
 }
 
 #[derive(Args)]
-pub(super) struct ListConfigsArgs {
+pub(super) struct ConfigFilter {
     /// Only configs with this name; * is a wildcard.
     data_id: Option<String>,
     /// Only configs of this group; * is a wildcard.
-    #[arg(long)]
+    #[arg(long, short)]
     group: Option<String>,
     /// Only configs of this application.
     #[arg(long)]
@@ -254,7 +269,7 @@ pub(super) struct ListConfigsArgs {
     /// Only configs with one of these tags, separated by commas.
     #[arg(long)]
     tags: Option<String>,
-    /// Only configs whose content has this text.
+    /// Only configs that contain this text.
     #[arg(long, value_name = "TEXT")]
     containing: Option<String>,
     /// Namespace of the configs; * for all.
@@ -263,6 +278,24 @@ pub(super) struct ListConfigsArgs {
     namespace: String,
     #[command(flatten)]
     target: ApiArgs,
+}
+
+impl ConfigFilter {
+    fn params(&self) -> ConfigListParams {
+        ConfigListParams {
+            namespace: self.namespace.clone().into(),
+            group: self.group.clone().into(),
+            data_id: self.data_id.clone().into(),
+            app: self.app.clone().into(),
+            tags: self.tags.clone().into(),
+            content: self
+                .containing
+                .as_ref()
+                .map(|text| format!("*{text}*"))
+                .into(),
+            ..Default::default()
+        }
+    }
 }
 
 impl ConfigArgs {
@@ -284,6 +317,21 @@ impl ConfigArgs {
         };
         let result = self.target.call(endpoints::GET_CONFIG, &params).await;
         confirm_absence(&self.target, result).await
+    }
+
+    /// The revision before the current one, and the current MD5. For a deleted config, its last
+    /// revision and an empty MD5.
+    async fn previous_revision(&self) -> anyhow::Result<(u64, CompactString)> {
+        let mut versions = read_history(&self.target, self.reference()).await?.versions;
+        versions.retain(|entry| entry.version.gray.is_empty());
+
+        let Some(previous) = versions.iter().find(|entry| !entry.current) else {
+            let text = format!("{} has no previous version to roll back to", self.data_id);
+            return Err(CommandError::new(ErrorCode::Conflict, text).into());
+        };
+        let current = versions.iter().find(|entry| entry.current);
+        let md5 = current.map(|entry| entry.version.md5.clone());
+        Ok((previous.version.revision, md5.unwrap_or_default()))
     }
 
     /// With `--wait`, counts the listeners of this config before it changes.
@@ -374,26 +422,27 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
         ConfigCommand::Get { config, revision } => get(&config, revision).await,
         ConfigCommand::Set { args, similar } => similar.around(set(*args)).await,
+        ConfigCommand::Gray(GrayCommand::List(filter)) => list_gray_releases(filter).await,
         ConfigCommand::Gray(GrayCommand::Promote {
             args,
             force_conflicts,
         }) => promote(&args, force_conflicts)
             .await
             .map_err(|error| args.with_tag_advice(error)),
-        ConfigCommand::Gray(GrayCommand::Stop { args, missing }) => missing.excuse(
+        ConfigCommand::Gray(GrayCommand::Stop { args, missing }) => missing.apply(
             &[ErrorCode::ConfigNotFound, ErrorCode::GrayReleaseNotFound],
             args.config
                 .remove(&args.name(), &args.change)
                 .await
                 .map_err(|error| args.with_tag_advice(error)),
         ),
-        ConfigCommand::Remove {
+        ConfigCommand::Delete {
             config,
             change,
             missing,
         } => {
             let no_gray_release = "";
-            missing.excuse(
+            missing.apply(
                 &[ErrorCode::ConfigNotFound],
                 config.remove(no_gray_release, &change).await,
             )
@@ -401,11 +450,11 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         ConfigCommand::List(args) => list(args).await,
         ConfigCommand::History(config) => history(&config).await,
         ConfigCommand::Compare { config, from, to } => compare_versions(&config, from, to).await,
-        ConfigCommand::Restore {
+        ConfigCommand::Rollback {
             config,
             revision,
             change,
-        } => restore(&config, revision, &change).await,
+        } => roll_back(&config, revision, &change).await,
         ConfigCommand::Revert(args) => args.run().await,
         ConfigCommand::Listeners(config) => listeners::show(&config).await,
         ConfigCommand::Diff {
@@ -514,17 +563,25 @@ async fn compare_versions(
     config.target.report(&diff, &format_diff(&diff))
 }
 
-/// Runs `roster config restore`: makes a former version the current one.
-async fn restore(
+/// Runs `roster config rollback`: makes an earlier version the current one.
+async fn roll_back(
     config: &ConfigArgs,
-    revision: u64,
+    revision: Option<u64>,
     change: &ChangeOptions,
 ) -> anyhow::Result<ExitCode> {
     let target = &config.target;
+    let (revision, expected_md5) = match revision {
+        Some(revision) => (revision, None),
+        None => {
+            // The MD5 fails the rollback if the history was stale, or changes meanwhile.
+            let (previous, current_md5) = config.previous_revision().await?;
+            (previous, Some(current_md5))
+        }
+    };
     let request = RestoreConfigRequest {
         config: config.reference(),
         revision,
-        expected_md5: None,
+        expected_md5,
         message: change.message.as_str().into(),
     };
     let awaited = config.prepare_wait(change).await?;
@@ -581,16 +638,8 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs `roster config list`: prints the configs of a namespace that match all filters.
-async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
-    let params = ConfigListParams {
-        namespace: args.namespace.into(),
-        group: args.group.into(),
-        data_id: args.data_id.into(),
-        app: args.app.into(),
-        tags: args.tags.into(),
-        content: args.containing.map(|text| format!("*{text}*")).into(),
-        ..Default::default()
-    };
+async fn list(args: ConfigFilter) -> anyhow::Result<ExitCode> {
+    let params = args.params();
     let list = args.target.call(endpoints::LIST_CONFIGS, &params).await?;
     warn_without_quorum(&args.target).await;
     warn_if_filtered(list.filtered_by_permissions);
@@ -621,16 +670,57 @@ async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
     args.target.report(&list, &table.to_string())
 }
 
+/// Runs `roster config gray list`: prints the running gray releases with their clients.
+async fn list_gray_releases(filter: ConfigFilter) -> anyhow::Result<ExitCode> {
+    let target = &filter.target;
+    let list = target
+        .call(endpoints::LIST_CONFIGS, &filter.params())
+        .await?;
+    warn_without_quorum(target).await;
+    warn_if_filtered(list.filtered_by_permissions);
+
+    let mut releases = Vec::new();
+    for config in list.configs {
+        if config.gray_releases.is_empty() {
+            continue;
+        }
+        for entry in read_history(target, config.config).await?.versions {
+            if entry.current && !entry.version.gray.is_empty() {
+                releases.push(entry.version);
+            }
+        }
+    }
+
+    let names = ["NAMESPACE", "GROUP", "DATA ID", "GRAY RELEASE", "CLIENTS"];
+    let mut table = table(&[VERSION_COLUMNS, names].concat());
+    for release in &releases {
+        let config = &release.config;
+        let mut cells = version_cells(release);
+        cells.extend(row(&[
+            &config.namespace,
+            &config.group,
+            &config.data_id,
+            &release.gray,
+            &release.gray_clients(),
+        ]));
+        table.add_row(cells);
+    }
+    target.report(&json!({"grayReleases": releases}), &table.to_string())
+}
+
+/// Fetches the versions of a config and of its gray releases, the newest first.
+async fn read_history(
+    target: &ApiArgs,
+    config: ConfigReference,
+) -> anyhow::Result<ConfigVersionList> {
+    let params = ConfigParams { config };
+    let result = target.call(endpoints::LIST_CONFIG_VERSIONS, &params).await;
+    confirm_absence(target, result).await
+}
+
 /// Runs `roster config history`: prints the versions of a config and of its gray releases.
 async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
-    let params = ConfigParams {
-        config: config.reference(),
-    };
-    let result = config
-        .target
-        .call(endpoints::LIST_CONFIG_VERSIONS, &params)
-        .await;
-    let history = confirm_absence(&config.target, result).await?;
+    let history = read_history(&config.target, config.reference()).await?;
     warn_without_quorum(&config.target).await;
 
     let mut table = table(

@@ -12,7 +12,7 @@ use crate::{ApiArgs, failover::RequestEffect, grammar, printable};
 
 #[derive(Args)]
 pub(crate) struct RevertArgs {
-    /// The id that the apply or import has printed, or one from `roster config history`.
+    /// Request ID, as printed by apply, import or `roster config history`.
     #[arg(value_name = "REQUEST")]
     request_id: u64,
     /// Namespace of the configs.

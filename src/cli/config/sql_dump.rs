@@ -24,7 +24,7 @@ use roster_model::{
 };
 
 use self::lexer::{Token, TokenKind};
-pub(super) use self::{dialect::SqlDialect, postgres::refuse_archive};
+pub(super) use self::{dialect::SqlDialect, postgres::reject_archive};
 use super::archive::{self, ImportContent};
 
 const CONFIGS: &str = "config_info";
@@ -167,7 +167,8 @@ pub(super) fn read(
 
     let mut content = tables.into_content(default_namespace);
     if postgres::lacks_trailer(text) {
-        let warning = "the dump lacks the closing comment of pg_dump, so rows may be cut off";
+        let warning =
+            "the dump does not end with pg_dump's closing comment, so rows may be cut off";
         content.warnings.push(warning.to_owned());
     }
     Ok(content)
@@ -248,7 +249,7 @@ fn decode(bytes: &[u8]) -> Result<&str> {
             .split(|byte| *byte == b'\n')
             .count();
         anyhow!(
-            "line {line}: this is no text in UTF-8; dump only {CONFIGS} and {NAMESPACES}, in \
+            "line {line}: this is not valid UTF-8; dump only {CONFIGS} and {NAMESPACES}, in \
              utf8mb4 (MySQL) or UTF8 (PostgreSQL)"
         )
     })?;
@@ -266,7 +267,7 @@ fn check_no_inner_insert(statement: Tokens<'_>) -> Result<()> {
         let inner = &statement[start..];
         if is_insert(inner) && find_table(inner, &[CONFIGS, NAMESPACES]).is_some() {
             bail!(
-                "line {}: the statement before this one lacks its semicolon",
+                "line {}: the previous statement has no semicolon",
                 line_of(inner)
             );
         }
@@ -393,7 +394,7 @@ impl DumpRow<'_> {
             }
             _ => None,
         };
-        text.with_context(|| format!("{column} is no text in quotes"))
+        text.with_context(|| format!("{column} is not a quoted string"))
     }
 
     /// Like [`DumpRow::text`], but `None` instead of an empty text.
@@ -453,7 +454,7 @@ impl DumpTables {
             }
             // These have no effect on the import.
             "drop" | "truncate" | "alter" | "lock" | "analyze" | "optimize" | "describe" => {}
-            _ => bail!("line {first_line}: this is no statement for {table}"),
+            _ => bail!("line {first_line}: this is not a statement for {table}"),
         }
         Ok(())
     }
@@ -591,7 +592,7 @@ impl DumpTables {
 
         let attributes = self.read_attributes(row, &key)?;
         let config = Config::new(key.clone(), &content, attributes, ChangedBy::default());
-        // Refuse a config that exceeds the limits now, before the import has changed anything.
+        // Reject a config that exceeds the limits now, before the import has changed anything.
         archive::check(&config)?;
 
         // The default namespace is the empty tenant in Nacos 2 and `public` in Nacos 3, so a dump

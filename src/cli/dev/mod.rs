@@ -41,7 +41,7 @@ pub(super) struct DevArgs {
     /// Number of nodes.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=9))]
     nodes: u16,
-    /// Main port of the first node. Each further node uses a port 10 higher.
+    /// Main port of the first node. Each additional node adds 10.
     #[arg(long, default_value_t = DEFAULT_PORT, value_parser = clap::value_parser!(u16).range(1..))]
     port: u16,
     /// Directory for the data and the logs of all nodes.
@@ -53,8 +53,9 @@ pub(super) struct DevArgs {
 
 #[derive(Subcommand)]
 enum DevCommand {
-    /// Start a node of a running `roster dev` again, and wait until it is ready. A node that still
-    /// runs is stopped first.
+    /// Restart one node of a running `roster dev` cluster.
+    ///
+    /// Waits until the node is ready. If it is still running, it is stopped first.
     Restart {
         /// Number of the node.
         node: usize,

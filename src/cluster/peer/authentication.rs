@@ -73,7 +73,7 @@ fn source(address: Option<SocketAddr>) -> Source {
 
 impl Peers {
     /// Does the handshake on one accepted socket. Returns `None` if it fails or times out, and logs
-    /// why a caller is refused.
+    /// why a caller is rejected.
     async fn authenticate<S>(&self, socket: S, from: Option<SocketAddr>) -> Option<Authenticated<S>>
     where
         S: AsyncRead + AsyncWrite + Unpin,
@@ -88,17 +88,17 @@ impl Peers {
             }),
             // For example a probe that only opens a connection.
             Err(HandshakeError::Ended(_)) => None,
-            Err(refusal) => {
-                self.log_refusal(from, &refusal);
+            Err(rejection) => {
+                self.log_rejection(from, &rejection);
                 None
             }
         }
     }
 
-    /// Logs why another node is refused, once an hour for each reason.
-    pub(super) fn log_refusal(&self, from: Option<SocketAddr>, refusal: &HandshakeError) {
-        if self.refusals.allows(source(from), refusal.to_string()) {
-            tracing::warn!(?from, error = %refusal, "refused a node on the cluster port");
+    /// Logs why another node is rejected, once an hour for each reason.
+    pub(super) fn log_rejection(&self, from: Option<SocketAddr>, rejection: &HandshakeError) {
+        if self.rejections.allows(source(from), rejection.to_string()) {
+            tracing::warn!(?from, error = %rejection, "rejected a node on the cluster port");
         }
     }
 }

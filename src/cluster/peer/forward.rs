@@ -22,7 +22,7 @@ use thiserror::Error;
 /// The answer to a forwarded write.
 #[derive(Debug)]
 pub struct ForwardedReply {
-    /// The reply or the refusal of the responsible node.
+    /// The reply or the rejection of the responsible node.
     pub result: Result<Reply, NodeError>,
     /// What the client publishes now. None if the responsible node does not know the client.
     pub state: Option<PublicationState>,
@@ -58,7 +58,7 @@ impl ForwardError {
 }
 
 /// Encodes a write for the responsible node. `valid` lasts from when this node received the write
-/// until the receiver must refuse it as too late.
+/// until the receiver must reject it as too late.
 pub(super) fn encode_write(write: &Write, valid: Range<SteadyTime>) -> proto::ForwardRequest {
     let kind = match &write.what {
         WriteOperation::Register(content) => Kind::Register(encode_content(content)),
@@ -240,17 +240,17 @@ mod tests {
     }
 
     #[test]
-    fn the_caller_gets_the_refusal_that_the_responsible_node_made() {
-        let refusals = [
+    fn the_caller_gets_the_rejection_that_the_responsible_node_made() {
+        let rejections = [
             RegistryError::ClientGone(ClientId::address("h", 1)),
             RegistryError::IsPersistent(service()),
         ];
-        for refused in refusals.map(NodeError::from) {
-            let answer = encode_answer(Err(refused.clone()), None).expect("an answer");
+        for rejected in rejections.map(NodeError::from) {
+            let answer = encode_answer(Err(rejected.clone()), None).expect("an answer");
             let Err(again) = decode_answer(answer).expect("readable").result else {
-                panic!("a refusal")
+                panic!("a rejection")
             };
-            assert_eq!((again.to_string(), again), (refused.to_string(), refused));
+            assert_eq!((again.to_string(), again), (rejected.to_string(), rejected));
         }
         assert!(encode_answer(Ok(Reply::Validated(None)), None).is_none());
     }
@@ -270,7 +270,7 @@ mod tests {
             let again = decode_answer(answer)
                 .expect("readable")
                 .result
-                .expect("no refusal");
+                .expect("no rejection");
             assert_eq!(format!("{again:?}"), shown);
         }
     }

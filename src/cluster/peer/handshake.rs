@@ -40,7 +40,7 @@ use crate::peer::{
 };
 
 /// The maximum number of bytes of a step. HTTP and TLS begin with bytes that would be a greater
-/// length, so they are refused at once.
+/// length, so they are rejected at once.
 const STEP_BYTES: u16 = 4 * 1024;
 
 /// The first bytes of TLS records.
@@ -74,11 +74,11 @@ pub(crate) enum HandshakeError {
     /// This node has nothing that distinguishes other nodes from strangers.
     #[error(
         "this node lets other machines connect, but has neither peer_secret nor \
-         peer_certificate_file, so it refuses all nodes; set one of them and restart it"
+         peer_certificate_file, so it rejects all nodes; set one of them and restart it"
     )]
     Unprotected,
     /// The secrets of the two nodes differ.
-    #[error("the secret of the cluster (peer_secret) differs from that of this node")]
+    #[error("the cluster's peer_secret differs from this node's")]
     Secret,
     /// The other node has the id of this node.
     #[error(
@@ -102,9 +102,9 @@ pub(crate) enum HandshakeError {
     /// A newer run of the calling node is connected already.
     #[error("node {0} is connected already after a later start: a data directory was copied")]
     Outlived(NodeId),
-    /// The other node refuses this one, and says why.
+    /// The other node rejects this one, and says why.
     #[error("{0}")]
-    RefusedByPeer(String),
+    RejectedByPeer(String),
     /// The connection ended.
     #[error("the connection ended during the handshake: {0}")]
     Ended(io::ErrorKind),
@@ -116,8 +116,8 @@ pub(crate) enum HandshakeError {
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> Self {
         match error.get_ref().and_then(|error| error.downcast_ref()) {
-            Some(rustls::Error::AlertReceived(alert)) => Self::RefusedByPeer(format!(
-                "the TLS connection was refused ({alert:?}); the log over there has the reason"
+            Some(rustls::Error::AlertReceived(alert)) => Self::RejectedByPeer(format!(
+                "the TLS connection was rejected ({alert:?}); the other node's log has the reason"
             )),
             Some(error) => PeerTlsError::from(error).into(),
             None => Self::Ended(error.kind()),
@@ -126,8 +126,8 @@ impl From<io::Error> for HandshakeError {
 }
 
 impl HandshakeError {
-    /// The error for a refusal by the other node, which gave the reason `why`.
-    fn from_refusal(why: &str) -> Self {
+    /// The error for a rejection by the other node, which gave the reason `why`.
+    fn from_rejection(why: &str) -> Self {
         // Up to version 6 of the protocol, a node names its version without saying what to do.
         if let Some((_, version)) = why.split_once("protocol, and this node speaks version ")
             && let Ok(version) = version.parse()
@@ -136,7 +136,7 @@ impl HandshakeError {
         }
 
         // The reason goes into the log, and the other side may be anybody.
-        Self::RefusedByPeer(why.replace(char::is_control, " "))
+        Self::RejectedByPeer(why.replace(char::is_control, " "))
     }
 
     /// The gRPC status for this error.
@@ -277,7 +277,7 @@ impl NodeCredentials {
 
     /// Does the handshake on a connection that another node opened, with TLS if the settings demand
     /// or allow it. Returns the connection, ready for gRPC, and the calling node, which need not be
-    /// a member. A refused caller is sent the reason.
+    /// a member. A rejected caller is sent the reason.
     pub(super) async fn as_listener<S>(
         &self,
         socket: S,
@@ -307,10 +307,10 @@ impl NodeCredentials {
 
         match self.check_caller(&mut socket).await {
             Ok(caller) => Ok((socket, caller)),
-            Err(refusal) => {
+            Err(rejection) => {
                 // The caller may be gone.
-                let _ = send(&mut socket, Step::Refusal(refusal.to_string())).await;
-                Err(refusal)
+                let _ = send(&mut socket, Step::Refusal(rejection.to_string())).await;
+                Err(rejection)
             }
         }
     }
@@ -441,7 +441,7 @@ async fn send(socket: &mut (impl AsyncWrite + Unpin), step: Step) -> Result<(), 
     Ok(socket.flush().await?)
 }
 
-/// Reads one step of the handshake. A refusal by the other node becomes an error, and so does
+/// Reads one step of the handshake. A rejection by the other node becomes an error, and so does
 /// unexpected TLS.
 async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, HandshakeError> {
     let length = socket.read_u16().await?;
@@ -461,7 +461,7 @@ async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, Handshak
         .and_then(|handshake| handshake.step);
 
     match step.ok_or(MessageError::Missing("a step of the handshake"))? {
-        Step::Refusal(why) => Err(HandshakeError::from_refusal(&why)),
+        Step::Refusal(why) => Err(HandshakeError::from_rejection(&why)),
         step => Ok(step),
     }
 }

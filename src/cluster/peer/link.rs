@@ -57,12 +57,12 @@ pub(super) enum LinkError {
     /// The member answered with an error.
     #[error("says: {0}")]
     Said(String),
-    /// The member refuses the handshake of this node.
-    #[error("refuses this node: {0}")]
-    Refuses(String),
+    /// The member rejects the handshake of this node.
+    #[error("rejects this node: {0}")]
+    Rejects(String),
     /// This node refuses to talk to the member.
-    #[error("is refused: {0}")]
-    Refused(HandshakeError),
+    #[error("is rejected: {0}")]
+    Rejected(HandshakeError),
     #[error("is the same node as {0}")]
     SameNode(CompactString),
     #[error("belongs to another cluster")]
@@ -74,11 +74,11 @@ pub(super) enum LinkError {
 }
 
 impl From<BoxError> for LinkError {
-    /// Classifies why dialling a member failed: the member refused the handshake, this node refused
-    /// it, or the member is unreachable.
+    /// Classifies why dialling a member failed: the member rejected the handshake, this node
+    /// rejected it, or the member is unreachable.
     fn from(error: BoxError) -> Self {
         match error.downcast_ref::<HandshakeError>() {
-            Some(HandshakeError::RefusedByPeer(why)) => Self::Refuses(why.clone()),
+            Some(HandshakeError::RejectedByPeer(why)) => Self::Rejects(why.clone()),
             Some(HandshakeError::Ended(_)) | None => {
                 // The text of a transport error says nothing. The reason is the last error of the
                 // chain.
@@ -91,7 +91,7 @@ impl From<BoxError> for LinkError {
                     vacant: is_refused(&*error),
                 }
             }
-            Some(refusal) => Self::Refused(refusal.clone()),
+            Some(rejection) => Self::Rejected(rejection.clone()),
         }
     }
 }
@@ -114,8 +114,8 @@ pub(super) struct PeerLink {
     /// Notified when the member connects to this node. Then it is up and can be dialled at once.
     redial: Notify,
     logged_errors: LoggedOnce,
-    /// Why the last handshake failed, if one side refused the other.
-    pub(super) refusal: Mutex<Option<String>>,
+    /// Why the last handshake failed, if one side rejected the other.
+    pub(super) rejection: Mutex<Option<String>>,
     /// Whether the node there belongs to another Raft group.
     pub(super) is_foreign: AtomicBool,
 }
@@ -148,7 +148,7 @@ impl PeerLink {
             up,
             redial: Notify::new(),
             logged_errors: LoggedOnce::default(),
-            refusal: Mutex::default(),
+            rejection: Mutex::default(),
             is_foreign: AtomicBool::new(false),
         }
     }
@@ -272,8 +272,8 @@ impl PeerLink {
 
     /// Reports why there is no stream to `roster doctor`, to the engine, and to the log.
     fn report_failure(&self, core: &dyn Core, error: &LinkError) {
-        *self.refusal.lock() = match error {
-            LinkError::Refused(_) | LinkError::Refuses(_) => Some(error.to_string()),
+        *self.rejection.lock() = match error {
+            LinkError::Rejected(_) | LinkError::Rejects(_) => Some(error.to_string()),
             _ => None,
         };
 
@@ -299,7 +299,7 @@ impl PeerLink {
         let queue_full = CancellationToken::new();
         let (queue, outgoing) = queue(&self.address, queue_full.clone());
         *self.last_peer.lock() = Some(peer);
-        *self.refusal.lock() = None;
+        *self.rejection.lock() = None;
 
         // Store the queue before `Input::Linked`, because the engine may answer it with messages.
         *self.up.lock() = Some(OpenStream {
@@ -324,11 +324,11 @@ impl PeerLink {
     }
 }
 
-/// Passes news about members or links to the engine. The engine never refuses these, so an error is
+/// Passes news about members or links to the engine. The engine never rejects these, so an error is
 /// only logged.
 pub(super) fn feed_node(core: &dyn Core, input: Input) {
     if let Err(rejection) = core.handle(input) {
-        tracing::error!(%rejection, "the node refused information about its members");
+        tracing::error!(%rejection, "the node rejected information about its members");
     }
 }
 

@@ -9,10 +9,10 @@
 //! - The node gets `Input::Linked` before the first message is sent to a member, and
 //!   `Input::Unlinked` after the stream ended. It gets no `Unlinked` for a member that was removed.
 //! - Messages that wait for a slow member take a bounded amount of memory.
-//! - A node with another cluster name, protocol version or secret is refused, with the reason. The
+//! - A node with another cluster name, protocol version or secret is rejected, with the reason. The
 //!   secret is never sent.
 //! - With certificates, all connections use TLS, and nodes without a certificate for nodes are
-//!   refused.
+//!   rejected.
 
 mod authentication;
 mod calls;
@@ -71,9 +71,9 @@ const TRANSPORT_WINDOW: u32 = 2 * STREAM_WINDOW;
 /// The settings for connections between nodes.
 #[derive(Clone, Debug, Default)]
 pub struct PeerSettings {
-    /// Name of the cluster. Nodes with another name are refused.
+    /// Name of the cluster. Nodes with another name are rejected.
     pub cluster: CompactString,
-    /// The secret of the cluster. Nodes with another secret are refused.
+    /// The secret of the cluster. Nodes with another secret are rejected.
     pub secret: PeerSecret,
     /// The certificate of this node and the CA of the cluster. Then all connections use TLS.
     pub tls: Option<Arc<PeerTls>>,
@@ -82,7 +82,7 @@ pub struct PeerSettings {
     /// While certificates are introduced: nodes without one are accepted if they know the secret.
     pub is_tls_optional: bool,
     /// Other machines can connect, but there is neither a secret nor a certificate. Then all nodes
-    /// are refused.
+    /// are rejected.
     pub unprotected: bool,
     /// Main addresses (`host:port`) of the members at the start. [`Peers::set_members`] changes
     /// them.
@@ -114,7 +114,7 @@ impl fmt::Debug for PeerSecret {
 
 /// The node as this module uses it. Tests put a recorder in between.
 pub trait Core: Send + Sync + 'static {
-    /// Passes an input to the engine of this node, and returns the engine's reply or refusal.
+    /// Passes an input to the engine of this node, and returns the engine's reply or rejection.
     fn handle(&self, input: Input) -> Result<Reply, NodeError>;
     /// The members, as the node sees them.
     fn cluster(&self) -> Arc<Cluster>;

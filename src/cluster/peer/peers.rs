@@ -59,8 +59,8 @@ pub struct Peers {
     /// Notified when a connection to a member has ended or cannot be opened. Raft then checks
     /// whether its leader has died.
     pub(crate) connection_failed: Notify,
-    /// Why other nodes were refused.
-    pub(super) refusals: LogLimit,
+    /// Why other nodes were rejected.
+    pub(super) rejections: LogLimit,
     /// Overrides of where nodes are dialled: by id, and by main address.
     by_id: BTreeMap<NodeId, Endpoint>,
     by_address: BTreeMap<String, Endpoint>,
@@ -91,7 +91,7 @@ impl Peers {
             connection_failed: Notify::new(),
             links: watch::Sender::new(PeerLinks::default()),
             changing: Mutex::default(),
-            refusals: LogLimit::default(),
+            rejections: LogLimit::default(),
             by_id,
             by_address,
             core,
@@ -184,13 +184,13 @@ impl Peers {
         self.links.borrow().clone()
     }
 
-    /// The members whose last handshake with this node was refused by either side, for
+    /// The members whose last handshake with this node was rejected by either side, for
     /// `roster doctor`. Each has its main address and the reason, worded to follow the address in a
-    /// sentence, such as "refuses this node: ...".
+    /// sentence, such as "rejects this node: ...".
     pub fn failed_handshakes(&self) -> Vec<(CompactString, String)> {
         self.links()
             .iter()
-            .filter_map(|link| Some((link.address.clone(), link.refusal.lock().clone()?)))
+            .filter_map(|link| Some((link.address.clone(), link.rejection.lock().clone()?)))
             .collect()
     }
 
@@ -302,7 +302,7 @@ impl Peers {
     }
 
     /// Forwards a write to `to`, the node that is responsible for the client, and waits up to
-    /// `deadline`, without retrying. If that node's registry refuses the write, the refusal is
+    /// `deadline`, without retrying. If that node's registry rejects the write, the rejection is
     /// inside the `Ok`. [`ForwardError`] tells whether an unanswered write may have happened.
     pub fn forward<'a>(
         &'a self,
@@ -315,7 +315,7 @@ impl Peers {
             let answered = self.call(to, write, deadline).await;
             let result = match &answered {
                 Ok(ForwardedReply { result: Ok(_), .. }) => "ok",
-                Ok(ForwardedReply { result: Err(_), .. }) => "refused",
+                Ok(ForwardedReply { result: Err(_), .. }) => "rejected",
                 Err(error) => error.name(),
             };
             ::metrics::counter!(names::FORWARDS, "result" => result).increment(1);

@@ -119,11 +119,11 @@ where
 struct MemberGate(Arc<Peers>);
 
 impl Interceptor for MemberGate {
-    /// Refuses a gRPC call, and logs that, unless the calling node is a current member.
+    /// Rejects a gRPC call, and logs that, unless the calling node is a current member.
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        self.0.check_member(caller(&request)).map_err(|refusal| {
-            self.0.log_refusal(None, &refusal);
-            refusal.status()
+        self.0.check_member(caller(&request)).map_err(|rejection| {
+            self.0.log_rejection(None, &rejection);
+            rejection.status()
         })?;
         Ok(request)
     }
@@ -165,7 +165,7 @@ impl Peer for PeerService {
         let stream = self
             .streams
             .begin(caller.incarnation)
-            .map_err(|refusal| refusal.status())?;
+            .map_err(|rejection| rejection.status())?;
         self.peers
             .redial_if_down(&caller.address, caller.incarnation);
         tracing::debug!(peer = %caller.address, "a member opened its link to this node");
@@ -187,7 +187,7 @@ impl Peer for PeerService {
                     return Err(Status::aborted("the same node has opened a newer stream"));
                 }
                 _ = member_changes.changed() => {
-                    self.peers.check_member(&caller).map_err(|refusal| refusal.status())?;
+                    self.peers.check_member(&caller).map_err(|rejection| rejection.status())?;
                     continue;
                 }
                 frame = frames.message() => frame?,
@@ -281,7 +281,7 @@ impl PeerService {
             message,
         };
         if let Err(rejection) = self.peers.core.handle(input) {
-            tracing::error!(%peer, %rejection, "the node refused a message of a member");
+            tracing::error!(%peer, %rejection, "the node rejected a message of a member");
         }
     }
 }

@@ -46,8 +46,8 @@ pub(crate) enum PeerTlsError {
     Expired,
     /// The certificate is for a client or another server.
     #[error(
-        "the certificate of the other side is not for a node, because it lacks the subject \
-         alternative name {NODE_NAME}; `roster cert create` creates one"
+        "the certificate of the other side is not for a node, because it does not have the \
+         subject alternative name {NODE_NAME}; `roster cert create` creates one"
     )]
     NotForNodes,
     /// Something else is wrong.
@@ -301,7 +301,7 @@ mod tests {
         });
         let expired = ca.issue(&ca, |params| params.not_after = date_time_ymd(2020, 1, 1));
         let foreign = other.issue(&ca, |_| {});
-        for ((own, roots), refusal, told) in [
+        for ((own, roots), rejection, told) in [
             (client, PeerTlsError::NotForNodes, "is not for a node"),
             (server, PeerTlsError::NotForNodes, "is not for a node"),
             (expired, PeerTlsError::Expired, "CertificateExpired"),
@@ -309,9 +309,9 @@ mod tests {
         ] {
             let [greeted, welcomed] =
                 connect([Some(caller(Some(&own), roots)), Some(ca.node())]).await;
-            assert_eq!(welcomed, Err(refusal.into()));
+            assert_eq!(welcomed, Err(rejection.into()));
             assert!(
-                matches!(&greeted, Err(HandshakeError::RefusedByPeer(why)) if why.contains(told)),
+                matches!(&greeted, Err(HandshakeError::RejectedByPeer(why)) if why.contains(told)),
                 "{greeted:?}"
             );
         }
@@ -329,7 +329,7 @@ mod tests {
                 .expect("a name")
                 .subject_alt_names;
         });
-        for (own, refusal) in [
+        for (own, rejection) in [
             (foreign, PeerTlsError::OtherCa),
             (server, PeerTlsError::NotForNodes),
         ] {
@@ -337,7 +337,7 @@ mod tests {
             called.0.write().called = Arc::new(own.server(true).expect("settings"));
             assert_eq!(
                 connect([Some(ca.node()), Some(called)]).await[0],
-                Err(refusal.into())
+                Err(rejection.into())
             );
         }
     }
@@ -354,7 +354,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_refuses_a_certificate_that_others_would_refuse() {
+    fn a_node_rejects_a_certificate_that_others_would_reject() {
         let (ca, other) = (Authority::new("ours"), Authority::new("theirs"));
         let new = |(own, _): (TlsCredentials, _)| {
             PeerTls::new(&own)
@@ -365,7 +365,7 @@ mod tests {
         assert!(
             nameless
                 .expect_err("a client")
-                .contains("lacks the subject alternative name")
+                .contains("does not have the subject alternative name")
         );
         assert!(
             new(other.issue(&ca, |_| {}))

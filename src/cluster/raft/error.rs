@@ -20,7 +20,7 @@ use crate::raft::{
 /// Why the raft group did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum GroupError {
-    /// The change was refused, by this node or by the state machine. Nothing changed.
+    /// The change was rejected, by this node or by the state machine. Nothing changed.
     #[error(transparent)]
     Rejected(#[from] NodeError),
     /// The group cannot be used: there is no leader, this node is not a member, or its store

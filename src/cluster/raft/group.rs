@@ -228,7 +228,7 @@ pub struct Group {
 
 impl Group {
     /// Creates the group without starting raft. The node waits for its persistent data from now on.
-    /// Fails if `roster cluster restore` or `recover` was interrupted in the directory. Must be
+    /// Fails if `roster backup restore` or `recover` was interrupted in the directory. Must be
     /// called within the async runtime of the server.
     pub fn new(
         runtime: Arc<Runtime>,

@@ -47,9 +47,9 @@ const CHANGES: usize = 512;
 const OWNED: &str = "owned";
 /// How long raft may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Why a node with [`StopReason::RolledBack`] refuses requests.
+/// Why a node with [`StopReason::RolledBack`] rejects requests.
 const ROLLED_BACK: &str =
-    "this node lacks entries that it has acknowledged, so its data directory was rolled back";
+    "this node is missing entries that it has acknowledged, so its data directory was rolled back";
 
 /// Why raft stopped.
 #[derive(Clone)]
@@ -235,7 +235,8 @@ impl Group {
         }
     }
 
-    /// Records why Raft no longer runs on this node, so that requests are refused with that reason.
+    /// Records why Raft no longer runs on this node, so that requests are rejected with that
+    /// reason.
     fn record_stop(&self, running: &RunningRaft, reason: &StopReason) {
         // No leader can reach this node any more.
         self.diagnosis.set_awaits_leader(false);
@@ -284,7 +285,7 @@ impl Group {
         }
     }
 
-    /// Refuses persistent data, marks the directory for quarantine, and asks the server to restart,
+    /// Rejects persistent data, marks the directory for quarantine, and asks the server to restart,
     /// so that the node joins as a new member.
     fn restart_as_new_member(&self, running: &RunningRaft, why: &'static str) {
         self.diagnosis.set_fence(Fence::RolledBack, why);
@@ -319,8 +320,8 @@ impl Group {
     fn set_broken(&self, failure: Arc<RaftFailure>) {
         tracing::error!(
             reason = failure.to_string(),
-            "persistent instances cannot be changed through this node any more; ephemeral \
-             instances are not affected"
+            "persistent instances can no longer be changed through this node; ephemeral instances \
+             are not affected"
         );
         self.set_participation(Err(NotRunning::Failed(failure)));
     }
@@ -640,9 +641,9 @@ impl ChangeListener for RegistryListener {
     }
 }
 
-/// Spawns a task that reports each change of this node's role, the leader or the members, until Raft
-/// stops. Openraft's metrics change several times for each log entry, and at a follower so do its
-/// server metrics. Only this task wakes for that.
+/// Spawns a task that reports each change of this node's role, the leader or the members, until
+/// Raft stops. Openraft's metrics change several times for each log entry, and at a follower so do
+/// its server metrics. Only this task wakes for that.
 fn watch_role(raft: &Raft) -> watch::Receiver<()> {
     let (sender, changes) = watch::channel(());
     let mut metrics = raft.metrics();
@@ -697,11 +698,11 @@ impl RunningRaft {
     }
 }
 
-/// Passes an input to the engine that the engine never refuses. A refusal is ignored, but panics in
-/// debug builds.
+/// Passes an input to the engine that the engine never rejects. A rejection is ignored, but panics
+/// in debug builds.
 fn feed_node(runtime: &Runtime, input: Input) {
     let answer = runtime.handle(input);
-    debug_assert!(answer.is_ok(), "the node refused {answer:?}");
+    debug_assert!(answer.is_ok(), "the node rejected {answer:?}");
 }
 
 /// Translates Roster's Raft settings into the configuration of openraft.

@@ -1,7 +1,7 @@
 // The editor for configs: CodeMirror in place of the text area, which keeps a copy of the content for its form.
 //
 // The editor lives in a shadow root. There CodeMirror needs no inline styles, so the content security policy allows none.
-// The node checks the syntax, so that the editor marks exactly what the node would refuse.
+// The node checks the syntax, so that the editor marks exactly what the node would reject.
 
 const box = document.querySelector(".editor");
 /** The formats by the extension of a name, where the two differ. */

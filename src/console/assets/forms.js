@@ -20,8 +20,8 @@ const PREFIX = texts.planUrl?.replace(/\/console\/plan$/, "");
 const PLAN_DELAY_MILLIS = 300;
 const TOAST_MILLIS = 4000;
 
-/** The API, or a page of the console, has refused a request. `reason` is the error code of the API. */
-class Refusal extends Error {
+/** The API, or a page of the console, has rejected a request. `reason` is the error code of the API. */
+class Rejection extends Error {
   constructor(message, reason) {
     super(message);
     this.reason = reason;
@@ -103,7 +103,7 @@ async function stepOf(form) {
   return { method: form.dataset.method ?? "POST", path: form.getAttribute("action"), input: await parameters(form) };
 }
 
-/** Sends a request to the API, and returns the answer. With the `fingerprint` of its plan, it is refused unless it still does the same. */
+/** Sends a request to the API, and returns the answer. With the `fingerprint` of its plan, it is rejected unless it still does the same. */
 async function send({ method, path, input }, fingerprint, handling = "strict") {
   const query = new URLSearchParams(method === "DELETE" ? input : {});
   if (fingerprint) query.set("expectedPlan", fingerprint);
@@ -111,19 +111,19 @@ async function send({ method, path, input }, fingerprint, handling = "strict") {
   const response = await fetch(query.size ? `${path}?${query}` : path, { method, headers: { ...HEADERS, prefer: `handling=${handling}` }, body });
   // A proxy may answer with a page of its own.
   const answer = await response.json().catch(() => ({ message: `${response.status} ${response.statusText}` }));
-  if (["not-logged-in", "token-invalid", "token-expired"].includes(answer.reason)) throw new Refusal(texts.loggedOut);
+  if (["not-logged-in", "token-invalid", "token-expired"].includes(answer.reason)) throw new Rejection(texts.loggedOut);
   if (answer.reason === "similar-name" && (await confirmedAsNew(answer.message))) return send({ method, path, input }, fingerprint, "lenient");
-  if (!response.ok) throw new Refusal(answer.message, answer.reason);
-  if (answer.deregistered === false) throw new Refusal(texts.nothingRemoved);
+  if (!response.ok) throw new Rejection(answer.message, answer.reason);
+  if (answer.deregistered === false) throw new Rejection(texts.nothingRemoved);
   return answer;
 }
 
 /** Asks the console for a part of a page, which may show the plan for some `steps`. */
 async function fetchPart(url, steps) {
   const response = await fetch(url, { headers: HEADERS, ...(steps && { method: "POST", body: JSON.stringify({ steps }) }) });
-  if (response.redirected) throw new Refusal(texts.loggedOut);
+  if (response.redirected) throw new Rejection(texts.loggedOut);
   const page = new DOMParser().parseFromString(await response.text(), "text/html");
-  if (!response.ok) throw new Refusal((page.querySelector("#error") ?? page.body).textContent);
+  if (!response.ok) throw new Rejection((page.querySelector("#error") ?? page.body).textContent);
   return page.body.firstElementChild;
 }
 
@@ -155,9 +155,9 @@ function confirmed(question, plan) {
 }
 
 /** Asks whether a new name is meant as it was typed. Rows that are sent together share one dialog. */
-function confirmedAsNew(doubt) {
+function confirmedAsNew(warning) {
   const list = document.querySelector("#confirm[open] #question > ul") ?? document.createElement("ul");
-  list.append(Object.assign(document.createElement("li"), { textContent: doubt }));
+  list.append(Object.assign(document.createElement("li"), { textContent: warning }));
   return confirmed(texts.sureNewName, list);
 }
 
@@ -322,12 +322,12 @@ function openDialog(button) {
   dialog.showModal();
 }
 
-/** Saves a response of the API as a file. A refusal is shown instead. */
+/** Saves a response of the API as a file. A rejection is shown instead. */
 async function download(url, name) {
   report(toast, texts.working);
   try {
     const response = await fetch(url, { headers: HEADERS });
-    if (!response.ok) throw new Refusal((await response.json().catch(() => ({}))).message ?? `${response.status} ${response.statusText}`);
+    if (!response.ok) throw new Rejection((await response.json().catch(() => ({}))).message ?? `${response.status} ${response.statusText}`);
     const href = URL.createObjectURL(await response.blob());
     Object.assign(document.createElement("a"), { href, download: name }).click();
     URL.revokeObjectURL(href);

@@ -233,7 +233,7 @@ async function checkSession() {
 }
 
 document.addEventListener("changed", load);
-// The node records each refusal. So after the end of a login the page asks only when the visitor comes back, perhaps with a new one.
+// The node records each rejection. So after the end of a login the page asks only when the visitor comes back, perhaps with a new one.
 setInterval(() => isLoggedOut || checkSession(), CHECK_INTERVAL);
 document.addEventListener("visibilitychange", checkSession);
 window.addEventListener("focus", checkSession);

@@ -6,7 +6,7 @@
 const plainFetch = window.fetch;
 window.fetch = (url, options) => plainFetch(url, { ...options, headers: { ...options?.headers, "roster-console": "1" } });
 
-/** Logs in or out, and opens the page that follows. A refusal is the login page with the reason. */
+/** Logs in or out, and opens the page that follows. A rejection is the login page with the reason. */
 async function submit(form) {
   const response = await fetch(form.action, { method: "POST", body: new URLSearchParams(new FormData(form)) });
   if (response.redirected) return location.assign(response.url);

@@ -272,7 +272,7 @@ operations! {
     UpdateNodes "updateNodes" Admin;
     /// Accepts `file` and changes nothing: nodes find each other by their settings.
     SetLookup "setLookup" Admin;
-    /// Always refused, as by Nacos.
+    /// Always rejected, as by Nacos.
     LeaveCluster "leaveCluster" Admin;
     /// Lists the connections of this node.
     ListConnections "listConnections" Admin;
@@ -461,7 +461,7 @@ operations! {
     ListUsers "listUsers" Admin;
     /// Lists the external identities that nodes have seen, and those that are revoked.
     ListIdentities "listIdentities" Admin;
-    /// Refuses all tokens of an external identity, and disconnects its clients.
+    /// Rejects all tokens of an external identity, and disconnects its clients.
     RevokeIdentity "revokeIdentity" Admin, Audited;
     /// Accepts new tokens of a revoked identity again.
     RestoreIdentity "restoreIdentity" Admin, Audited;
@@ -482,8 +482,8 @@ operations! {
     ListPermissions "listPermissions" Admin;
     /// Returns whether a role has a permission.
     HasPermission "hasPermission" Admin;
-    /// Lists which requests were refused.
-    ListRefusals "listRefusals" Admin;
+    /// Lists which requests were rejected.
+    ListRejections "listRejections" Admin;
     /// Lists the changes in the audit trail.
     ListAuditEntries "listAuditEntries" Admin;
     /// Sets another key for tokens.

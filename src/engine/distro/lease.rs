@@ -89,7 +89,7 @@ pub(super) struct Lease {
 
 /// The reasons why a node may not have heard that a client has registered again.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Doubts {
+pub(super) struct LeaseExtensions {
     /// Until when the client may be at, or on its way from, a member that the node has lost.
     pub(super) member_missed_until: Option<LeaseTime>,
     /// The present while the node is cut off, and otherwise when it was last evacuating. `None` if
@@ -185,16 +185,21 @@ impl LeaseSettings {
     }
 
     /// When a lease ends, given what this node knows now. That is never before its `base_end`.
-    pub(super) fn lease_end(&self, lease: Lease, sdk: Sdk, doubts: Doubts) -> LeaseTime {
+    pub(super) fn lease_end(
+        &self,
+        lease: Lease,
+        sdk: Sdk,
+        extensions: LeaseExtensions,
+    ) -> LeaseTime {
         let mut end = lease.base_end;
 
-        if let Some(missed_until) = doubts.member_missed_until {
+        if let Some(missed_until) = extensions.member_missed_until {
             let limit = lease.base_end + self.node.of(sdk);
             end = end.max(missed_until.min(limit));
         }
 
         // The clients of a node that was given up have had their 3 minutes.
-        if let Some(evacuated_until) = doubts.evacuated_until
+        if let Some(evacuated_until) = extensions.evacuated_until
             && lease.cause != LeaseCause::NodeGivenUp
         {
             // The members on the other side of the cut keep their instances for as long.
@@ -208,7 +213,7 @@ impl LeaseSettings {
     /// For how many milliseconds a lease can last at most, if it begins after the last evacuation.
     pub(super) fn longest_stay(&self) -> Millis {
         let start = LeaseTime(0);
-        let doubts = Doubts {
+        let extensions = LeaseExtensions {
             member_missed_until: Some(LeaseTime(Millis::MAX)),
             evacuated_until: Some(start),
         };
@@ -217,7 +222,7 @@ impl LeaseSettings {
         let cause = LeaseCause::Evacuated;
         let stays = Sdk::VARIANTS.iter().map(|&sdk| {
             let base_end = start + self.length(cause, sdk);
-            self.lease_end(Lease { cause, base_end }, sdk, doubts)
+            self.lease_end(Lease { cause, base_end }, sdk, extensions)
         });
         stays.fold(start, LeaseTime::max).since(start)
     }
@@ -255,15 +260,18 @@ mod tests {
     fn end(cause: LeaseCause, sdk: Sdk, missed: Option<u64>, evacuated: Option<u64>) -> u64 {
         let time = |seconds| LeaseTime(seconds * 1_000);
         let base_end = LeaseTime(LEASES.length(cause, sdk));
-        let doubts = Doubts {
+        let extensions = LeaseExtensions {
             member_missed_until: missed.map(time),
             evacuated_until: evacuated.map(time),
         };
-        LEASES.lease_end(Lease { cause, base_end }, sdk, doubts).0 / 1_000
+        LEASES
+            .lease_end(Lease { cause, base_end }, sdk, extensions)
+            .0
+            / 1_000
     }
 
     #[test]
-    fn each_doubt_extends_a_lease_up_to_its_limit() {
+    fn each_extension_prolongs_a_lease_up_to_its_limit() {
         // The ends for Java, in the order of `CAUSES`.
         for (missed, evacuated, expected) in [
             (None, None, [30, 30, 30, 10, 10, 10, 30]),
@@ -281,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn doubts_never_shorten_a_lease_and_do_not_add_up() {
+    fn extensions_never_shorten_a_lease_and_do_not_add_up() {
         let times = || (0..400).step_by(7).map(Some).chain([None]);
         for &sdk in Sdk::VARIANTS {
             for cause in CAUSES {

@@ -10,7 +10,7 @@ use roster_wire::peer::Phase;
 use crate::{
     distro::{
         Distro, Tombstone,
-        lease::{Doubts, Lease, LeaseCause, LeaseTime},
+        lease::{Lease, LeaseCause, LeaseExtensions, LeaseTime},
         record::{Location, PublicationRecord, RecordNo},
     },
     membership::{Cluster, Members, Transition},
@@ -54,14 +54,14 @@ impl Distro {
         let record = self.records.get(number);
         let location @ (_, client) = record.location?;
 
-        let doubts = Doubts {
+        let extensions = LeaseExtensions {
             member_missed_until: None,
             evacuated_until: self
                 .last_evacuating
                 .filter(|until| self.awaits_client(now, *until, location, registry)),
         };
         let sdk = registry.client(client).attributes().sdk();
-        let end = self.leases.lease_end(lease, sdk, doubts);
+        let end = self.leases.lease_end(lease, sdk, extensions);
 
         // A lease that was extended for another reason runs at least until its next check.
         let until_check = self.orphans.due(number)?.since(now);
@@ -359,15 +359,18 @@ impl Distro {
             let sdk = registry.client(client).attributes().sdk();
             let is_member_missed = members.may_have_successor(now, owner, self.leases.node.of(sdk));
             let lease_now = self.lease_time(now);
-            let doubts = Doubts {
+            let extensions = LeaseExtensions {
                 member_missed_until: is_member_missed.then(|| lease_now + limits::REPAIR_MILLIS),
                 evacuated_until: (self.is_cut_off.then_some(lease_now))
                     .or(self.last_evacuating)
                     .filter(|until| self.awaits_client(now, *until, (service, client), registry)),
             };
 
-            // A doubt can end at any time, so an extended lease is checked again soon.
-            let left = self.leases.lease_end(lease, sdk, doubts).since(lease_now);
+            // An extension can end at any time, so an extended lease is checked again soon.
+            let left = self
+                .leases
+                .lease_end(lease, sdk, extensions)
+                .since(lease_now);
             if left > 0 {
                 let next_check = now + left.min(limits::REPAIR_MILLIS);
                 self.orphans.add(number, lease, next_check);
@@ -386,8 +389,8 @@ impl Distro {
         }
     }
 
-    /// Whether a cut that lasted `until` then can still extend the lease of a publication. It cannot
-    /// if the publication has a successor, because its client has then been found.
+    /// Whether a cut that lasted `until` then can still extend the lease of a publication. It
+    /// cannot if the publication has a successor, because its client has then been found.
     fn awaits_client(
         &self,
         now: Tick,

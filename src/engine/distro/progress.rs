@@ -23,7 +23,7 @@ pub(crate) enum StreamState {
     Untried,
     Open,
     /// Nobody listens at the member's address.
-    Refused,
+    Rejected,
     /// It broke, or nobody answers. The member may be alive.
     Failed,
 }
@@ -138,10 +138,10 @@ impl Progress {
     }
 
     /// Handles a stream that ended or could not be opened. Unacknowledged states are scheduled
-    /// again. `refused` means that nobody listens at the address.
-    pub(crate) fn stream_closed(&mut self, now: Tick, refused: bool) {
-        self.link = if refused {
-            StreamState::Refused
+    /// again. `rejected` means that nobody listens at the address.
+    pub(crate) fn stream_closed(&mut self, now: Tick, rejected: bool) {
+        self.link = if rejected {
+            StreamState::Rejected
         } else {
             StreamState::Failed
         };

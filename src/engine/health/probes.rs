@@ -11,7 +11,7 @@
 
 use compact_str::{CompactString, format_compact};
 use roster_model::{
-    ClientId, Fingerprint, Instance, Millis, Probe, ProbePace, ProbeResult, ServiceKey, Switches,
+    ClientId, Fingerprint, Instance, Millis, Probe, ProbeResult, ProbeTiming, ServiceKey, Switches,
     Tick, limits,
 };
 use roster_wire::peer::{MemberState, Phase};
@@ -176,11 +176,11 @@ impl ProbedInstance {
 
     /// When to check the instance again: at its next probe, or earlier, because an operator may
     /// shorten the interval.
-    fn next_check(&self, now: Tick, time: Millis, pace: &ProbePace) -> Tick {
+    fn next_check(&self, now: Tick, time: Millis, timing: &ProbeTiming) -> Tick {
         let wait = match self.own.as_ref().and_then(|own| own.first_due) {
             Some(first) => first.since(now),
             // Both clocks count whole milliseconds, so the moment may come a millisecond later.
-            None => last_slot(time, self.hash, pace.interval()) + pace.interval() - time + 1,
+            None => last_slot(time, self.hash, timing.interval()) + timing.interval() - time + 1,
         };
         now + wait.min(limits::PROBE_REVIEW_MILLIS)
     }
@@ -281,8 +281,8 @@ impl ProbeScheduler {
                 handled_until: time + limits::PROBE_FIRST_MILLIS,
                 own: None,
             };
-            let (_, pace, _) = registry.probe(service, client, index);
-            let due = probed.next_check(now, time, &pace);
+            let (_, timing, _) = registry.probe(service, client, index);
+            let due = probed.next_check(now, time, &timing);
             // Remove the timer first, because `add` would keep its earlier due time.
             self.instances.remove(key);
             self.instances.add(key, probed, due);
@@ -353,16 +353,16 @@ impl ProbeScheduler {
                 break;
             };
             let (service, client, index) = key;
-            let (probe, pace, _) = registry.probe(service, client, index as usize);
-            let behind_slot = probed.time_since_unhandled_slot(time, pace.interval());
+            let (probe, timing, _) = registry.probe(service, client, index as usize);
+            let behind_slot = probed.time_since_unhandled_slot(time, timing.interval());
             let mut own = probed.own.as_deref().cloned().unwrap_or_default();
 
-            if let Some(late) = own.take_due(now, pace.interval(), behind_slot) {
+            if let Some(late) = own.take_due(now, timing.interval(), behind_slot) {
                 let due = DueProbe {
                     instance: key,
                     probe: probe.filter(|probe| may_probe && is_responsible(cluster, probe)),
                     namespace: registry.service(service).key.namespace.clone(),
-                    interval: pace.interval(),
+                    interval: timing.interval(),
                     late,
                 };
                 probes.extend(self.try_start_probe(now, due, &mut own, cluster));
@@ -370,7 +370,7 @@ impl ProbeScheduler {
 
             probed.store_own_probes(own);
             probed.handled_until = probed.handled_until.max(time);
-            let next_check = probed.next_check(now, time, &pace);
+            let next_check = probed.next_check(now, time, &timing);
             self.instances.add(key, probed, next_check);
         }
         probes
@@ -495,11 +495,11 @@ impl ProbeScheduler {
 
         // By default one certain failure is enough. Other results must repeat.
         let (service, client, index) = id.instance;
-        let (probe, pace, is_healthy) = registry.probe(service, client, index as usize);
+        let (probe, timing, is_healthy) = registry.probe(service, client, index as usize);
         let configured = if passed {
-            pace.recoveries
+            timing.recoveries
         } else {
-            pace.failures
+            timing.failures
         };
         let needed = configured.unwrap_or(if certain { 1 } else { self.default_streak });
         let is_still_probed = probe.is_some();

@@ -16,8 +16,8 @@ use roster_model::{ClientId, Millis, Tick, limits};
 
 /// A living client on a working path answers a detection request within this time.
 const ROUND_TRIP_MILLIS: Millis = 500;
-/// The node doubts itself if so many hosts of one user, or providers of so many users, fall silent
-/// together...
+/// The node suspects its own network if so many hosts of one user, or providers of so many users,
+/// fall silent together...
 const MANY: usize = 3;
 /// ...and the silent providers have at least this share of the node's connections.
 const MANY_CONNECTIONS_PERCENT: usize = 5;
@@ -83,7 +83,7 @@ enum Verdict {
     Undecided,
     Suspected,
     /// The node or its network may have caused this silence, so only the idle timeout applies.
-    Excused,
+    Exempt,
 }
 
 /// How often a provider has come back from a suspicion, and when that is forgotten.
@@ -162,9 +162,9 @@ impl SuspicionDetector {
         }
 
         // The first signs of a shared silence only delay verdicts: they may be short pauses.
-        let excused = self.users_with_shared_silence(now, &scan, self.time_to_answer());
+        let exempt = self.users_with_shared_silence(now, &scan, self.time_to_answer());
         let delayed = self.users_with_shared_silence(now, &scan, ROUND_TRIP_MILLIS);
-        self.excuse_recent(&excused, &mut actions);
+        self.exempt_recent(&exempt, &mut actions);
         self.suspect_unanswered(&scan, &delayed, &mut actions);
 
         for (client, provider) in scan.overdue {
@@ -263,9 +263,9 @@ impl SuspicionDetector {
         hosts_by_user.into_keys().cloned().collect()
     }
 
-    /// Excuses the providers of `users` that fell silent together. They stay excused until they are
+    /// Exempts the providers of `users` that fell silent together. They stay exempt until they are
     /// heard, because the connections of a repaired network recover one by one.
-    fn excuse_recent(
+    fn exempt_recent(
         &mut self,
         users: &BTreeSet<Tenant>,
         actions: &mut Vec<(ClientId, SuspicionAction)>,
@@ -278,7 +278,7 @@ impl SuspicionDetector {
             if request.verdict == Verdict::Suspected {
                 actions.push((client.clone(), SuspicionAction::Clear));
             }
-            request.verdict = Verdict::Excused;
+            request.verdict = Verdict::Exempt;
         }
     }
 
@@ -490,7 +490,7 @@ mod tests {
     }
 
     #[test]
-    fn many_silent_hosts_are_excused() {
+    fn many_silent_hosts_are_exempt() {
         assert!(!Scene::new(100).pass(25_000, 1..31).contains(&Suspect));
 
         // The first of three is suspected before the node sees the pattern.
@@ -500,7 +500,7 @@ mod tests {
     }
 
     #[test]
-    fn the_silent_hosts_of_one_user_do_not_excuse_another() {
+    fn the_silent_hosts_of_one_user_do_not_exempt_another() {
         for providers in [4, 10] {
             let mut scene = Scene::new(providers);
             scene.user_of = |number| Some(if number == 3 { "bob" } else { "ann" }.into());
@@ -516,8 +516,9 @@ mod tests {
     }
 
     #[test]
-    fn one_user_cannot_supply_the_share_that_excuses_others() {
-        // The first three providers belong to one user or to two, and the others to the same caller.
+    fn one_user_cannot_supply_the_share_that_exempts_others() {
+        // The first three providers belong to one user or to two, and the others to the same
+        // caller.
         let users: [fn(usize) -> Tenant; 3] = [
             |number| Some(if number < 3 { "bob" } else { "ann" }.into()),
             |number| (number < 3).then(|| "bob".into()),
@@ -546,7 +547,7 @@ mod tests {
     }
 
     #[test]
-    fn short_pauses_of_other_hosts_excuse_nobody() {
+    fn short_pauses_of_other_hosts_exempt_nobody() {
         let mut scene = Scene::new(10);
         assert_eq!(scene.pass(8_250, 0..1), [Ask, Suspect]);
         assert_eq!(scene.pass(4_750, 0..3), [Ask, Ask]);
@@ -561,7 +562,7 @@ mod tests {
     }
 
     #[test]
-    fn one_host_with_many_providers_and_few_hosts_among_many_are_not_excused() {
+    fn one_host_with_many_providers_and_few_hosts_among_many_are_not_exempt() {
         for (providers_per_host, silent) in [(30, 30), (1, 4)] {
             let mut scene = Scene::new(100);
             scene.providers_per_host = providers_per_host;

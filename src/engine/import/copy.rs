@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use roster_model::{
     ADMIN_ROLE, AccessOperation, Amended, AmendedMetadata, Amendment, Audience, ChangedBy,
     ClusterMetadata, CommittedKey, CommittedValue, ConfigOperation, MetadataOperation,
-    NamespaceOperation, PersistentOperation, ProbePace, Proposal, RoleMember, ServiceMetadata,
+    NamespaceOperation, PersistentOperation, ProbeTiming, Proposal, RoleMember, ServiceMetadata,
     ValueCopy,
 };
 use roster_wire::raft::{encode, encode_value};
@@ -43,7 +43,7 @@ pub fn digest(value: &CommittedValue) -> Option<u64> {
         }
         CommittedValue::Cluster { metadata, .. } => {
             let metadata = ClusterMetadata {
-                pace: ProbePace::default(),
+                timing: ProbeTiming::default(),
                 ..metadata.clone()
             };
             if metadata == ClusterMetadata::default() {

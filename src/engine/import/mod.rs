@@ -67,7 +67,7 @@ pub struct ImportCounts {
     /// Instances that stay for a while, although the origin does not list them.
     pub held: usize,
     /// How often the budget had no room for an instance.
-    pub refused: usize,
+    pub rejected: usize,
 }
 
 type ImportKey = (Arc<ServiceKey>, Address);
@@ -99,13 +99,13 @@ fn weight(instance: &Instance) -> usize {
     instance.bytes().div_ceil(1024)
 }
 
-/// Keeps one instance for each address, a callable one if possible. Nacos lists an address once for
-/// each client, in any order, and the choice must not depend on that order.
+/// Keeps one instance for each address, an available one if possible. Nacos lists an address once
+/// for each client, in any order, and the choice must not depend on that order.
 fn dedup_addresses(instances: &mut Vec<Instance>) {
     instances.sort_by(|a, b| {
         a.address()
             .cmp(&b.address())
-            .then_with(|| b.is_callable().cmp(&a.is_callable()))
+            .then_with(|| b.is_available().cmp(&a.is_available()))
             .then_with(|| encode(a).cmp(&encode(b)))
     });
     instances.dedup_by(|a, b| a.address() == b.address());
@@ -181,7 +181,7 @@ impl Importer {
         };
     }
 
-    /// How many services and instances are imported, held and refused, for operators.
+    /// How many services and instances are imported, held and rejected, for operators.
     pub fn counts(&self) -> ImportCounts {
         ImportCounts {
             services: self.listed.len(),
@@ -236,7 +236,7 @@ impl Importer {
         dropped
     }
 
-    /// Records what the origin reports about a service, and queues the writes. Callable instances
+    /// Records what the origin reports about a service, and queues the writes. Available instances
     /// are written first and removals last, so that callers always have an instance.
     pub fn update(&mut self, now: Tick, update: ImportedService) {
         let dropped = self.dropped_by(&update);
@@ -251,8 +251,8 @@ impl Importer {
 
         instances.retain(|instance| self.accepts(instance));
         dedup_addresses(&mut instances);
-        // Callable instances come first, because `false` sorts before `true`.
-        instances.sort_by_key(|instance| !instance.is_callable());
+        // Available instances come first, because `false` sorts before `true`.
+        instances.sort_by_key(|instance| !instance.is_available());
         for instance in instances {
             self.add(&key, self.labelled(instance));
         }
@@ -303,7 +303,7 @@ impl Importer {
     }
 
     /// Records a new or changed instance of the origin, and queues its write. If it exceeds the
-    /// budget, it counts as refused and its address as unlisted.
+    /// budget, it counts as rejected and its address as unlisted.
     fn add(&mut self, key: &Arc<ServiceKey>, instance: Instance) {
         let place = (key.clone(), address(&instance));
         let known = self.get(&place);
@@ -312,7 +312,7 @@ impl Importer {
         }
         let fits =
             self.counts.weight + weight(&instance) - known.map_or(0, weight) <= self.rules.budget;
-        self.counts.refused += usize::from(!fits);
+        self.counts.rejected += usize::from(!fits);
         self.set_listed(key, &place.1, fits.then_some(instance));
         self.delayed.remove(place.clone());
         self.ready.push_back(place);
@@ -426,7 +426,7 @@ impl Importer {
 
     /// Takes the next registration or deregistration that brings the registry in line with the
     /// origin. The caller must pass it to the node before the next call. New instances beyond the
-    /// budget are dropped and counted as refused. `None` if nothing is due.
+    /// budget are dropped and counted as rejected. `None` if nothing is due.
     pub fn next_write(&mut self, views: &Views) -> Option<Input> {
         while let Some(place) = self.ready.pop_front() {
             if !self.differs(views, &place) {
@@ -442,7 +442,7 @@ impl Importer {
                 if is_new {
                     // The registry may grow by twice the budget until it matches the origin again.
                     if self.growth >= self.rules.budget.saturating_mul(2) {
-                        self.counts.refused += 1;
+                        self.counts.rejected += 1;
                         self.set_listed(&key, &address, None);
                         continue;
                     }

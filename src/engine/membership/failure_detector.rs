@@ -156,7 +156,7 @@ impl Member {
     pub(crate) fn is_unreachable(&self) -> bool {
         matches!(
             self.progress.link,
-            StreamState::Refused | StreamState::Failed
+            StreamState::Rejected | StreamState::Failed
         ) && !self.contact().is_receiving()
     }
 
@@ -415,7 +415,7 @@ impl Members {
     /// since, or this node may have started after it fell silent.
     pub(crate) fn has_silent_member(&self, now: Tick) -> bool {
         self.all.iter().any(|member| match member.contact() {
-            Contact::Silent(_) => member.progress.link != StreamState::Refused,
+            Contact::Silent(_) => member.progress.link != StreamState::Rejected,
             // With an open stream, its first message is on its way.
             Contact::Unknown => {
                 member.progress.link == StreamState::Failed
@@ -426,7 +426,7 @@ impl Members {
     }
 
     /// Whether nothing arrives from more than half of all nodes. The Go SDK tries only two of three
-    /// addresses, or three of five, so it then loses heartbeats even if those nodes refuse at once.
+    /// addresses, or three of five, so it then loses heartbeats even if those nodes reject at once.
     pub(crate) fn are_most_absent(&self) -> bool {
         let absent = self
             .all

@@ -168,7 +168,7 @@ impl Members {
         member.is_unreachable()
             && match helpers.peek() {
                 None => {
-                    member.progress.link == StreamState::Refused
+                    member.progress.link == StreamState::Rejected
                         && member.contact() == Contact::Unknown
                 }
                 Some(_) => helpers.all(|other| other.known.iter().any(confirms_relay)),

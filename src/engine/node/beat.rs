@@ -27,7 +27,7 @@ impl Node {
     /// Handles a heartbeat: restarts the timeout and makes the instance healthy. If the instance is
     /// unknown or may be stale, it is registered from `instance`, or the client is told to register
     /// again. A heartbeat just after a deregistration registers nothing. Fails only if the
-    /// registration is refused.
+    /// registration is rejected.
     pub(super) fn beat(
         &mut self,
         now: Now,

@@ -86,19 +86,19 @@ impl Node {
         self.apply_member_changes(now);
     }
 
-    /// Handles a stream to a member that ended or could not be opened. `refused` means that nobody
+    /// Handles a stream to a member that ended or could not be opened. `rejected` means that nobody
     /// listens there.
     ///
     /// Unacknowledged states are scheduled again. A loading node also sends its heartbeats early,
     /// so that the others relay the data of that member.
-    pub(super) fn unlinked(&mut self, now: Now, address: &str, refused: bool) {
+    pub(super) fn unlinked(&mut self, now: Now, address: &str, rejected: bool) {
         if let Some(member) = self
             .members
             .all
             .iter_mut()
             .find(|member| member.peer.listed_address == address)
         {
-            member.progress.stream_closed(now.tick, refused);
+            member.progress.stream_closed(now.tick, rejected);
             if self.loading.is_some() {
                 // The others must know whom this node lacks.
                 self.members.hurry_heartbeats(now.tick);

@@ -1,4 +1,4 @@
-//! Validates proposals, and applies committed changes. A committed change is never refused.
+//! Validates proposals, and applies committed changes. A committed change is never rejected.
 
 use std::{collections::BTreeMap, sync::Arc};
 

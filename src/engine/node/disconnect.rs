@@ -94,7 +94,7 @@ impl Node {
     fn decide_hold(&self, now: Tick, client: ClientNo, reason: CloseReason) -> Option<ClientHold> {
         // A client that publishes nothing needs no lease.
         self.registry.next_published(client, None)?;
-        if self.is_in_doubt(client) {
+        if self.is_unverified(client) {
             return Some(self.hold_after_pause(client));
         }
         let may_reconnect = reason.expects_reconnect()

@@ -77,8 +77,8 @@ impl DryRun {
 
     fn commit(&mut self, command: Command) -> Result<(), RegistryError> {
         let applied = self.state.apply_without_id(command);
-        if let Outcome::Refused(refusal) = applied.outcome {
-            return Err(refusal);
+        if let Outcome::Rejected(rejection) = applied.outcome {
+            return Err(rejection);
         }
 
         for change in applied.changes {

@@ -1,14 +1,14 @@
-//! Why a node refuses an input, with the codes of Nacos.
+//! Why a node rejects an input, with the codes of Nacos.
 
 use roster_model::{Outcome, RegistryError};
 use thiserror::Error;
 
 use crate::{node::Reply, registry::ListTooLongError, serving::Unavailability};
 
-/// Why an input was refused. It changed nothing.
+/// Why an input was rejected. It changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum NodeError {
-    /// The registry refuses the change, here or on all nodes.
+    /// The registry rejects the change, here or on all nodes.
     #[error("errCode: {}, errMsg: {} ", .0.code(), .0)]
     Registry(#[from] RegistryError),
     /// This node is still getting the data of its cluster, which could change the answer.
@@ -40,12 +40,12 @@ impl NodeError {
 }
 
 impl Reply {
-    /// Converts the outcome of a committed proposal into the reply for its proposer. Only a refusal
-    /// becomes an error, so the caller must handle `Outcome::Late` first.
+    /// Converts the outcome of a committed proposal into the reply for its proposer. Only a
+    /// rejection becomes an error, so the caller must handle `Outcome::Late` first.
     pub fn of(outcome: Outcome) -> Result<Self, NodeError> {
         match outcome {
             Outcome::Deregistered(any) => Ok(Reply::Deregistered(any)),
-            Outcome::Refused(error) => Err(error.into()),
+            Outcome::Rejected(error) => Err(error.into()),
             Outcome::Done | Outcome::Late => Ok(Reply::Done),
         }
     }

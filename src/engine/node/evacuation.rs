@@ -3,7 +3,7 @@
 //!
 //! The hard case is a node that is cut off. The other nodes take it for dead, and remove its
 //! instances when their leases end. So its providers must register there before that. But this node
-//! may as well be the last one that runs. It therefore refuses no client, keeps the instances of
+//! may as well be the last one that runs. It therefore rejects no client, keeps the instances of
 //! those that have left, and asks a client less and less often if it keeps returning.
 //!
 //! A node that knows a better one, or is outside the cluster, lets no client return.
@@ -30,7 +30,7 @@ const START_MILLIS: Millis = 8_000;
 /// themselves within this time of each other, and then neither is better.
 const REDIRECT_START_MILLIS: Millis = 4_000;
 
-/// The pace: [`MOVES_PER_BATCH`] clients in this time, or 1,000 a second.
+/// The rate: [`MOVES_PER_BATCH`] clients in this time, or 1,000 a second.
 const BATCH_MILLIS: Millis = 50;
 const MOVES_PER_BATCH: usize = 50;
 /// How many connections one batch sorts into providers and others.
@@ -453,10 +453,10 @@ impl Node {
                 continue;
             }
 
-            // After a pause, the end of a connection in doubt may leave its instances no lease.
+            // After a pause, the end of an unverified connection may leave its instances no lease.
             let client = self.registry.client_no(&id);
-            let is_in_doubt = client.is_some_and(|client| self.is_in_doubt(client));
-            if is_in_doubt || (is_saturated && evacuee.attempts > 0) {
+            let is_unverified = client.is_some_and(|client| self.is_unverified(client));
+            if is_unverified || (is_saturated && evacuee.attempts > 0) {
                 evacuation
                     .scheduled
                     .add(id, evacuee, now + FAST_RETRY_MILLIS);

@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl Node {
-    /// Handles a client's ack or refusal of a push: an instance list, a config notification or a
+    /// Handles a client's ack or rejection of a push: an instance list, a config notification or a
     /// fuzzy watch notification. If `push` is `None`, the answer is for the client's oldest list or
     /// config push. Replies with the milliseconds from the change to the ack, if a list or config
     /// push succeeded.

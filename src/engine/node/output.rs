@@ -27,7 +27,7 @@ use crate::{
 pub enum Reply {
     /// The write was not done, because its client may have left during a pause. Bring it again when
     /// the client has answered a detection request.
-    InDoubt(Box<super::Write>),
+    Unverified(Box<super::Write>),
     /// The input was handled.
     Done,
     /// Whether there was anything to deregister.

@@ -5,7 +5,7 @@
 //! timeouts are restarted or postponed.
 //!
 //! After a long pause, clients have left. The node then reads their last requests and their closed
-//! connections before it learns where they are now. So each connection is *in doubt* until its
+//! connections before it learns where they are now. So each connection is *unverified* until its
 //! client has answered a detection request. Until then its writes wait, and its end starts a lease
 //! instead of removing instances.
 
@@ -132,7 +132,7 @@ impl Node {
 
     /// Recovers from a pause of `length` milliseconds: restarts the timeouts of members and probes,
     /// postpones leases, and asks for a new clock ceiling. If clients may have left meanwhile, also
-    /// puts all connections in doubt and queues [`Output::Resumed`].
+    /// marks all connections as unverified and queues [`Output::Resumed`].
     fn resume_replication(&mut self, now: Now, length: Millis) {
         self.members.resume_after_pause(now.tick, length);
         self.distro.postpone_leases(length);
@@ -150,7 +150,7 @@ impl Node {
         }
     }
 
-    /// Ends the doubt about a client that has answered a detection request. A request that was
+    /// Verifies a client that has answered a detection request. A request that was
     /// `sent` before the end of the pause proves nothing.
     pub(super) fn detection_answered(&mut self, client: &ClientId, sent: Tick) {
         if sent >= self.pause.resumed {
@@ -160,7 +160,7 @@ impl Node {
 
     /// Whether a gRPC client may have moved to another node during the last long pause: it
     /// connected earlier, and has not answered a detection request since.
-    pub(super) fn is_in_doubt(&self, number: ClientNo) -> bool {
+    pub(super) fn is_unverified(&self, number: ClientNo) -> bool {
         let client = self.registry.client(number);
         client.since < self.pause.resumed
             && !client.id.is_address()

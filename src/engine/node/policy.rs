@@ -55,12 +55,12 @@ impl Node {
         }
         // An HTTP client may have turned to another node during an earlier fault. From now on this
         // node cannot learn that, so the client gets a whole lease.
-        if policy.doubts_empty_lists && !self.policy.doubts_empty_lists {
+        if policy.distrusts_empty_lists && !self.policy.distrusts_empty_lists {
             self.beats.restart_timeouts(now);
         }
         self.policy = Arc::new(policy);
         self.registry
-            .set_cut_off(now, self.policy.doubts_empty_lists);
+            .set_cut_off(now, self.policy.distrusts_empty_lists);
         self.reader.set_policy(self.policy.clone());
         self.push
             .set_policy(now, self.policy.clone(), &self.registry);

@@ -84,13 +84,13 @@ pub(super) enum Heartbeats {
 impl Node {
     /// Applies a registration, heartbeat or deregistration, and ends the overrides of instances
     /// that it removes. This node becomes the owner if the client uses HTTP. If the client may have
-    /// left during a pause of this node, the write is returned unapplied in [`Reply::InDoubt`].
+    /// left during a pause of this node, the write is returned unapplied in [`Reply::Unverified`].
     pub(super) fn write(&mut self, now: Now, write: Write) -> Result<Reply, NodeError> {
         self.detect_pause(now);
         if let Ok(client_no) = self.registry.connected(&write.client)
-            && self.is_in_doubt(client_no)
+            && self.is_unverified(client_no)
         {
-            return Ok(Reply::InDoubt(Box::new(write)));
+            return Ok(Reply::Unverified(Box::new(write)));
         }
 
         let Write {
@@ -278,7 +278,7 @@ impl Node {
         service: &ServiceKey,
         cause: Cause,
     ) -> Result<Reply, NodeError> {
-        // A client over HTTP has no connection. Any other client is refused without one.
+        // A client over HTTP has no connection. Any other client is rejected without one.
         let is_address = client.is_address();
         if !is_address {
             self.registry.connected(client)?;

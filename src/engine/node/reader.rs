@@ -94,7 +94,7 @@ impl ListSnapshot {
 
 impl Reader {
     /// A reader of the registry's `views`, with default switches and without namespaces, users or
-    /// configs. It refuses no reads until `set_policy` is called.
+    /// configs. It rejects no reads until `set_policy` is called.
     pub(super) fn new(views: Arc<Views>, clock: SharedClock, max_config_bytes: usize) -> Self {
         Self {
             views,
@@ -172,7 +172,7 @@ impl Reader {
         if served == md5 {
             return Ok(false);
         }
-        Ok(!served.is_empty() || !self.policy.read().doubts_empty_lists)
+        Ok(!served.is_empty() || !self.policy.read().distrusts_empty_lists)
     }
 
     /// All origins by name, also those that have ended. While the node recovers they may be old.
@@ -378,7 +378,7 @@ impl crate::node::Node {
             match output {
                 crate::node::Output::Encode(task) => {
                     self.handle(now, self.reader.encode(now.tick, task))
-                        .expect("never refused");
+                        .expect("never rejected");
                 }
                 other => out.push(other),
             }

@@ -13,7 +13,7 @@ use roster_wire::{Compression, EncodedList, room_for_hosts};
 use crate::{
     push::{
         LargeList, Push, PushAttempt, PushContent, PushEngine, PushTask, ack_latency::Receipt,
-        pace::Burst, withheld::withhold,
+        throttle::Burst, withheld::withhold,
     },
     registry::{
         ClientNo, EncodedHosts, ListTooLongError, Registry, Selection, Service, ServiceNo,
@@ -428,9 +428,9 @@ impl PushEngine {
 
         // The next fan-out estimates its cost from the longest list.
         if list.is_ok()
-            && let Some(pace) = self.paces.get_mut(&Topic::Service(service))
+            && let Some(throttle) = self.throttles.get_mut(&Topic::Service(service))
         {
-            pace.longest = pace.longest.max(bytes);
+            throttle.longest = throttle.longest.max(bytes);
         }
 
         let mut fits = list.is_ok();
@@ -495,8 +495,8 @@ impl PushEngine {
         if list.count == 0 {
             self.counts.empty += 1;
         }
-        if let Some(pace) = self.paces.get_mut(&topic) {
-            pace.sent(list.hosts.len());
+        if let Some(throttle) = self.throttles.get_mut(&topic) {
+            throttle.sent(list.hosts.len());
         }
         Some(attempt)
     }

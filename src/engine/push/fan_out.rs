@@ -6,7 +6,7 @@ use crate::{
     push::{
         PushEngine, PushSettings, PushTask,
         encode::{ListSource, Recipients},
-        pace::{Burst, PushPace},
+        throttle::{Burst, PushThrottle},
     },
     registry::{ClientNo, Registry, Topic},
 };
@@ -59,17 +59,17 @@ impl PushEngine {
         }
 
         // Estimate the bytes for all subscribers. An expensive push waits for more changes.
-        let pace = self.paces.get(&topic);
+        let throttle = self.throttles.get(&topic);
         let bytes_per_push = match topic {
             Topic::Service(service) => {
-                let longest_sent = pace.map_or(0, |pace| pace.longest);
+                let longest_sent = throttle.map_or(0, |throttle| throttle.longest);
                 longest_sent.max(registry.instances(service) * HOST_BYTES)
             }
             Topic::Config(_) => CONFIG_PUSH_BYTES,
         };
         let total_bytes = (bytes_per_push * registry.count_subscribers(topic)) as u64;
         if let Some(later) =
-            pace.and_then(|pace| pace.postpone(now, burst, total_bytes, &self.settings))
+            throttle.and_then(|throttle| throttle.postpone(now, burst, total_bytes, &self.settings))
         {
             self.schedule(PushTask::All(topic), burst, later);
             return None;
@@ -84,8 +84,8 @@ impl PushEngine {
             window,
             ..self.settings
         };
-        self.paces
-            .insert(topic, PushPace::after(now, total_bytes, &settings));
+        self.throttles
+            .insert(topic, PushThrottle::after(now, total_bytes, &settings));
 
         if let Topic::Service(service) = topic {
             // The new list may be shorter. If not, `check_size` marks the service as large again.

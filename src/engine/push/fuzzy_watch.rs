@@ -263,7 +263,7 @@ impl FuzzyWatches {
         }
     }
 
-    /// Handles a client's ack or refusal of a notification, and schedules its next message.
+    /// Handles a client's ack or rejection of a notification, and schedules its next message.
     pub(crate) fn acked(&mut self, now: Tick, client: ClientNo, number: PushNo, success: bool) {
         if let Some(watcher) = self.watchers.get_mut(&client) {
             watcher.end_in_flight(now, number, success, &self.settings);

@@ -224,7 +224,7 @@ impl FuzzyWatcher {
             .any(|(pattern, sync)| sync.requested_at_change < number && pattern.matches(name))
     }
 
-    /// Handles the client's answer to a message. A refused message is queued again; an ack of the
+    /// Handles the client's answer to a message. A rejected message is queued again; an ack of the
     /// final message ends the initial synchronization.
     pub(super) fn end_in_flight(
         &mut self,

@@ -19,7 +19,7 @@ pub struct Push {
     pub number: PushNo,
     /// The push before this one in the same subscription. If it still waits, it need not be sent.
     pub supersedes: Option<PushNo>,
-    /// Whether the push before this one was refused, or got no ack in time. Only for the log.
+    /// Whether the push before this one was rejected, or got no ack in time. Only for the log.
     pub is_retry: bool,
     /// The list or notification to send.
     pub content: PushContent,

@@ -17,12 +17,12 @@ mod invariants;
 mod large;
 mod message;
 mod name_log;
-mod pace;
 mod refresh;
 mod retry;
 mod settings;
 #[cfg(test)]
 mod tests;
+mod throttle;
 mod withheld;
 
 use std::{
@@ -46,9 +46,9 @@ use crate::{
         encode::{ListSource, Recipients},
         fan_out::FanOut,
         large::LargeLists,
-        pace::{Burst, PushPace},
         refresh::Refreshes,
         retry::{Delivery, InFlight, Retry},
+        throttle::{Burst, PushThrottle},
     },
     registry::{Change, ClientNo, ConfigNo, Registry, ServiceNo, Topic},
     serving::ServingPolicy,
@@ -71,8 +71,8 @@ pub struct PushCounts {
     pub acked_millis: u64,
     /// The longest of these times.
     pub slowest_ack: Millis,
-    /// Refused by the client.
-    pub refused: u64,
+    /// Rejected by the client.
+    pub rejected: u64,
     /// Without an ack in time.
     pub timed_out: u64,
     /// Not made, because the subscriber has acked the same list.
@@ -93,7 +93,7 @@ enum PushTask {
 /// Why a push was not acknowledged.
 #[derive(Clone, Copy, Debug)]
 enum PushFailure {
-    Refused,
+    Rejected,
     TimedOut,
 }
 
@@ -127,7 +127,7 @@ pub(crate) struct PushEngine {
     /// the push.
     udp_flights: BTreeMap<PushNo, ClientNo>,
     acks: UnackedServices,
-    paces: BTreeMap<Topic, PushPace>,
+    throttles: BTreeMap<Topic, PushThrottle>,
     large: LargeLists,
     refreshes: Refreshes,
     policy: Arc<ServingPolicy>,
@@ -304,11 +304,11 @@ impl PushEngine {
         (late, None)
     }
 
-    /// Drops the scheduled push, the pacing and the fan-out of a removed topic, whose number may be
-    /// reused.
+    /// Drops the scheduled push, the throttling and the fan-out of a removed topic, whose number
+    /// may be reused.
     fn forget(&mut self, topic: Topic) {
         self.scheduled.remove(PushTask::All(topic));
-        self.paces.remove(&topic);
+        self.throttles.remove(&topic);
         self.fan_outs.remove(&topic);
     }
 
@@ -331,7 +331,9 @@ impl PushEngine {
     /// When to push a change that happens at `now`: at once, or at the end of the merge window
     /// after the topic's last push.
     fn due(&self, now: Tick, topic: Topic) -> Tick {
-        self.paces.get(&topic).map_or(now, |pace| pace.due(now))
+        self.throttles
+            .get(&topic)
+            .map_or(now, |throttle| throttle.due(now))
     }
 
     /// Creates or resets the delivery state of a subscription. If it is the `first` one of this
@@ -404,10 +406,10 @@ impl PushEngine {
     }
 
     /// Handles a client's answer to a push. Without a number (from the Node SDK) it is for the
-    /// oldest push to the client. A success releases the changes that waited for it, and a refusal
-    /// leads to a retry.
+    /// oldest push to the client. A success releases the changes that waited for it, and a
+    /// rejection leads to a retry.
     ///
-    /// Returns the milliseconds from the change to the ack. `None` for a refusal, or if no such
+    /// Returns the milliseconds from the change to the ack. `None` for a rejection, or if no such
     /// push is in flight.
     pub(crate) fn acked(
         &mut self,
@@ -425,8 +427,8 @@ impl PushEngine {
         };
         let topic = *self.flights.get(flight)?;
         if !success {
-            self.counts.refused += 1;
-            self.retry(now, topic, client, PushFailure::Refused);
+            self.counts.rejected += 1;
+            self.retry(now, topic, client, PushFailure::Rejected);
             return None;
         }
 
@@ -573,9 +575,9 @@ impl PushEngine {
         }
     }
 
-    /// Ends a push that was refused or timed out, and schedules another after a backoff, unless the
-    /// retries are used up. A newer change that waited is pushed in any case, and at once after a
-    /// timeout.
+    /// Ends a push that was rejected or timed out, and schedules another after a backoff, unless
+    /// the retries are used up. A newer change that waited is pushed in any case, and at once after
+    /// a timeout.
     fn retry(&mut self, now: Tick, topic: Topic, client: ClientNo, failure: PushFailure) {
         let Some(push) = self.end_in_flight(topic, client) else {
             return;
@@ -592,7 +594,7 @@ impl PushEngine {
             // waited long enough.
             let pause = match failure {
                 PushFailure::TimedOut => 0,
-                PushFailure::Refused => backoff.unwrap_or(0),
+                PushFailure::Rejected => backoff.unwrap_or(0),
             };
             self.schedule(task, burst, now + pause);
         } else if let Some(pause) = backoff {

@@ -12,7 +12,7 @@
 use roster_model::{Millis, Tick, limits};
 
 use crate::{
-    push::{PushEngine, PushTask, pace::Burst},
+    push::{PushEngine, PushTask, throttle::Burst},
     registry::{ClientNo, ServiceNo, Topic},
     task::DelayedTasks,
 };

@@ -5,7 +5,7 @@
 
 use roster_model::{HybridTime, Millis, Tick, limits};
 
-use crate::push::{PushNo, PushSettings, pace::Burst};
+use crate::push::{PushNo, PushSettings, throttle::Burst};
 
 /// 2^64 divided by the golden ratio. Multiplying by it scatters consecutive push numbers (Fibonacci
 /// hashing).
@@ -264,7 +264,7 @@ mod tests {
         assert!(delivery.fail(&PushSettings::DEFAULT, &push).is_some());
         assert_eq!(
             delivery.acked_fingerprint, None,
-            "the refused push may have arrived all the same"
+            "the rejected push may have arrived all the same"
         );
     }
 }

@@ -55,8 +55,8 @@ pub(super) fn withhold(
     } else if policy.withholds_if_empty(view) {
         // A subscriber may filter by cluster. So its list can be empty although the service still
         // has instances in other clusters.
-        let callable = view.callable();
-        let clusters: BTreeSet<_> = callable.iter().map(|one| &one.cluster).collect();
+        let available = view.available();
+        let clusters: BTreeSet<_> = available.iter().map(|one| &one.cluster).collect();
         subscribers.retain(|(_, subscription)| {
             let filter = &subscription.subscriber.filter;
             clusters.iter().any(|cluster| filter.matches(cluster))

@@ -1,6 +1,6 @@
 //! Changes that Raft committed: persistent instances, and what operators set on services.
 //!
-//! They are never refused here, because nodes must come to agree. Whoever proposes one has it
+//! They are never rejected here, because nodes must come to agree. Whoever proposes one has it
 //! checked first ([`Registry::validate`]).
 
 use std::sync::Arc;

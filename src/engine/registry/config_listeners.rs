@@ -54,7 +54,7 @@ impl Registry {
     ) -> Result<(), RegistryError> {
         let client = self.connected(client)?;
 
-        // Check the memory limit first, so that a refused request changes nothing.
+        // Check the memory limit first, so that a rejected request changes nothing.
         let listens = self.client(client).lock().listens.clone();
         let mut added_bytes = 0;
         for context in configs {

@@ -99,7 +99,7 @@ struct EncodedHost {
     address: Address,
     hash: u64,
     health: HostHealth,
-    is_callable: bool,
+    is_available: bool,
     /// Its values of the labels that the selector of the service compares.
     labels: RequiredLabels,
 }
@@ -117,7 +117,7 @@ impl EncodedHost {
 struct HealthCounts {
     healthy: usize,
     /// The healthy hosts with a positive weight.
-    callable: usize,
+    available: usize,
     ejected: usize,
     failed: usize,
 }
@@ -125,7 +125,7 @@ struct HealthCounts {
 impl HealthCounts {
     /// Whether suspicion has taken the last host that could be called.
     fn are_all_ejected(&self) -> bool {
-        self.ejected > 0 && self.callable == 0
+        self.ejected > 0 && self.available == 0
     }
 
     /// Whether a list of these hosts reaches the protection threshold. Ejected hosts count as
@@ -267,7 +267,7 @@ impl ListWriter {
             address: address(instance),
             hash: FixedState::default().hash_one(&json[start..]),
             health,
-            is_callable: instance.is_callable(),
+            is_available: instance.is_available(),
             labels: RequiredLabels::new(view.common_labels(), [instance]),
         };
         Some((json.len() - start, Box::new(host)))
@@ -443,7 +443,7 @@ impl EncodedService {
 
     /// Decides which hosts a selection gets. Its labels are ignored if no healthy host has them. If
     /// the result reaches the protection threshold, its unhealthy hosts are shown as healthy, as in
-    /// Nacos. Suspicion never takes the last callable host from a Nacos client.
+    /// Nacos. Suspicion never takes the last available host from a Nacos client.
     fn rules<'a>(&self, selection: &'a Selection) -> ListRules<'a> {
         // Callers whose own hosts are all ejected get those with other labels.
         let mut labels = None;
@@ -461,8 +461,8 @@ impl EncodedService {
             selection,
             labels,
             protected: !is_widened_by_suspicion && counts.is_protected(self.threshold, selection),
-            // The limit on ejections leaves a callable instance in each cluster, but a failover to
-            // a linked site may hide that instance.
+            // The limit on ejections leaves an available instance in each cluster, but a failover
+            // to a linked site may hide that instance.
             needs_ejected: selection.audience == Audience::NacosClients && counts.are_all_ejected(),
         }
     }
@@ -474,7 +474,7 @@ impl EncodedService {
             if !host.matches(clusters, labels) {
                 continue;
             }
-            counts.callable += usize::from(host.is_callable);
+            counts.available += usize::from(host.is_available);
             match host.health {
                 HostHealth::Healthy => counts.healthy += 1,
                 HostHealth::Ejected => counts.ejected += 1,

@@ -24,7 +24,7 @@ use crate::{
 
 /// The name of the own site.
 const OWN: &str = "";
-/// How long all callable instances of the own site must be held until callers also get a standby
+/// How long all available instances of the own site must be held until callers also get a standby
 /// site. If only a proxy has restarted, the first provider is often back by then.
 const ALL_HELD_MILLIS: Millis = 3_000;
 
@@ -34,7 +34,7 @@ pub(super) enum ServedSites {
     #[default]
     Own,
     Standby(Arc<CompactString>),
-    /// All callable instances of the own site are held after broken connections, and may be dead.
+    /// All available instances of the own site are held after broken connections, and may be dead.
     OwnAndStandby(Arc<CompactString>),
     All,
 }
@@ -105,7 +105,7 @@ impl ServiceView {
         !usable.any(|by| {
             by.instances()
                 .iter()
-                .any(|one| is_asked(one) && self.shown_without_suspicion(by, one).is_callable())
+                .any(|one| is_asked(one) && self.shown_without_suspicion(by, one).is_available())
         }) && self.visible().any(|(client, one)| {
             client.origin() == Some(origin) && is_asked(&one) && self.serves(&one)
         })
@@ -179,26 +179,26 @@ struct LinkedSite {
 #[derive(Debug, Default)]
 struct ServiceSites {
     /// The addresses that callers could call at each site. Has no sites until they are counted.
-    callable: BTreeMap<CompactString, BTreeSet<Address>>,
+    available: BTreeMap<CompactString, BTreeSet<Address>>,
     /// A site that is better than the standby site in use, and since when. The failback delay
     /// counts from that time.
     failback_candidate: Option<(CompactString, Tick)>,
-    /// The callable addresses of the own site whose publications are all in [`Failover::held`].
+    /// The available addresses of the own site whose publications are all in [`Failover::held`].
     held: BTreeSet<Address>,
-    /// Since when `held` has all callable addresses of the own site.
+    /// Since when `held` has all available addresses of the own site.
     all_held_since: Option<Tick>,
 }
 
 impl ServiceSites {
-    /// How many callable addresses a site has.
+    /// How many available addresses a site has.
     fn count(&self, site: &str) -> usize {
-        self.callable.get(site).map_or(0, BTreeSet::len)
+        self.available.get(site).map_or(0, BTreeSet::len)
     }
 
-    /// Updates, for each site, whether `address` is callable there. If the own site also publishes
+    /// Updates, for each site, whether `address` is available there. If the own site also publishes
     /// the address, its instance decides for all sites.
     fn recount(&mut self, view: &ServiceView, address: &Address) {
-        for addresses in self.callable.values_mut() {
+        for addresses in self.available.values_mut() {
             addresses.remove(address);
         }
         let own = view
@@ -208,12 +208,12 @@ impl ServiceSites {
         for found in view.at(address.parts()) {
             let (publisher, instance) = own.unwrap_or(found);
             let addresses = self
-                .callable
+                .available
                 .entry(found.0.client.id.site().unwrap_or(OWN).into())
                 .or_default();
             if view
                 .shown_without_suspicion(publisher, instance)
-                .is_callable()
+                .is_available()
             {
                 addresses.insert(address.clone());
             }
@@ -227,14 +227,14 @@ impl ServiceSites {
         address: &Address,
         is_held: &dyn Fn(&Publisher) -> bool,
     ) {
-        let is_callable = self
-            .callable
+        let is_available = self
+            .available
             .get(OWN)
             .is_some_and(|own| own.contains(address));
         let mut own = view
             .at(address.parts())
             .filter(|(by, _)| by.client.id.site().is_none());
-        if is_callable && own.all(|(by, _)| is_held(by)) {
+        if is_available && own.all(|(by, _)| is_held(by)) {
             self.held.insert(address.clone());
         } else {
             self.held.remove(address);
@@ -266,7 +266,7 @@ impl ServiceSites {
         }
     }
 
-    /// Updates the callable addresses of all sites after the service has changed by `deltas`.
+    /// Updates the available addresses of all sites after the service has changed by `deltas`.
     fn recount_changed(
         &mut self,
         view: &ServiceView,
@@ -274,8 +274,8 @@ impl ServiceSites {
         is_held: &dyn Fn(&Publisher) -> bool,
     ) {
         let mut changed = BTreeSet::new();
-        if self.callable.is_empty() || deltas.contains(&ServiceDelta::Everything) {
-            self.callable.clear();
+        if self.available.is_empty() || deltas.contains(&ServiceDelta::Everything) {
+            self.available.clear();
             self.held.clear();
             for publisher in view.publications.values() {
                 changed.extend(publisher.instances().iter().map(address));
@@ -296,21 +296,21 @@ impl ServiceSites {
         }
     }
 
-    /// Whether the own site has callable addresses, and all of them are held.
+    /// Whether the own site has available addresses, and all of them are held.
     fn are_all_held(&self) -> bool {
         !self.held.is_empty() && self.held.len() == self.count(OWN)
     }
 
-    /// How many callable instances count for a linked site: at most `min_instances`, and at most
+    /// How many available instances count for a linked site: at most `min_instances`, and at most
     /// one if its data is stale.
     fn supply(&self, site: &LinkedSite, min_instances: usize) -> usize {
         let limit = if site.is_stale { 1 } else { min_instances };
         self.count(&site.name).min(limit)
     }
 
-    /// Chooses the site with the most callable instances, counting at most `min_instances`. Ties go
-    /// to the own site, then by preference. Callers stay at `current`, the standby site in use, for
-    /// its failback delay if it has as many.
+    /// Chooses the site with the most available instances, counting at most `min_instances`. Ties
+    /// go to the own site, then by preference. Callers stay at `current`, the standby site in use,
+    /// for its failback delay if it has as many.
     ///
     /// Returns the site, and when to decide again if a failback is pending.
     fn choose<'a>(

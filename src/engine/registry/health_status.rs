@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use roster_model::{
     Address, ClientId, ClusterMetadata, EventKind, Fingerprint, HealthChecker, HealthStatus,
-    Instance, InstanceHealth, Probe, ProbePace, PublicationId, ServiceKey,
+    Instance, InstanceHealth, Probe, ProbeTiming, PublicationId, ServiceKey,
 };
 
 use crate::{
@@ -240,7 +240,7 @@ impl Registry {
         service: ServiceNo,
         client: ClientNo,
         index: usize,
-    ) -> (Option<Probe>, ProbePace, bool) {
+    ) -> (Option<Probe>, ProbeTiming, bool) {
         let view = self.service(service).lock();
         let publisher = view
             .publications
@@ -253,7 +253,11 @@ impl Registry {
         let works = view
             .status(client, instance)
             .map_or(instance.healthy || !is_persistent, |status| status.healthy);
-        (cluster.probe(instance, is_persistent), cluster.pace, works)
+        (
+            cluster.probe(instance, is_persistent),
+            cluster.timing,
+            works,
+        )
     }
 
     /// Stores what probes found out about an instance. Returns false if the instance is missing or

@@ -76,9 +76,9 @@ impl Registry {
                 break;
             };
             // Gateways delete the route of a service that a node does not name.
-            let is_doubtful = self.incomplete_services.contains(&number)
+            let may_be_incomplete = self.incomplete_services.contains(&number)
                 || (self.is_cut_off && self.service(number).lock().has_timed_out);
-            if is_doubtful {
+            if may_be_incomplete {
                 let next_check = self.now + self.limits.empty_service_retention.max(1_000);
                 self.empty_services.add(number, (), next_check);
                 continue;

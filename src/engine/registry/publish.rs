@@ -98,7 +98,7 @@ impl Registry {
     }
 
     /// Stores a publication that came from its owner or from the Raft log. Unlike a registration it
-    /// is never refused, even if it mixes ephemeral and persistent instances, because all nodes
+    /// is never rejected, even if it mixes ephemeral and persistent instances, because all nodes
     /// must converge. Creates the service and the client if necessary, and returns their numbers.
     pub fn replicate(
         &mut self,

@@ -1,5 +1,5 @@
 //! The quota of instances of each namespace. The node that takes a registration checks it. Replicas
-//! are counted, but never refused.
+//! are counted, but never rejected.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Decides which suspected instances get no calls (`docs/design/liveness.md`).
 //!
-//! A suspicion may be wrong. So at most half of the callable instances of each cluster are
+//! A suspicion may be wrong. So at most half of the available instances of each cluster are
 //! *ejected*, the oldest suspicions first. The choice depends only on replicated data, so all nodes
 //! make the same. It is made in the commit that changes the service, so no reader sees more.
 
@@ -21,7 +21,7 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct Suspects(BTreeMap<ServiceNo, ServiceSuspects>);
 
-/// The suspected instances of a service, and as many callable ones as it takes to apply the limit.
+/// The suspected instances of a service, and as many available ones as it takes to apply the limit.
 /// So one suspicion in a large service does not count the whole service.
 #[derive(Debug, Default)]
 struct ServiceSuspects {
@@ -32,21 +32,21 @@ struct ServiceSuspects {
 
 #[derive(Debug, Default)]
 struct ClusterSuspects {
-    /// The counted addresses that are callable apart from suspicion. All suspects are counted.
-    callable: BTreeMap<Address, Option<SuspicionTime>>,
+    /// The counted addresses that are available apart from suspicion. All suspects are counted.
+    available: BTreeMap<Address, Option<SuspicionTime>>,
     ejected: BTreeSet<(SuspicionTime, Address)>,
     /// The suspected addresses that stay healthy because of the limit.
     spared: BTreeSet<(SuspicionTime, Address)>,
 }
 
 impl ClusterSuspects {
-    /// Whether more callable instances would allow more ejections.
+    /// Whether more available instances would allow more ejections.
     fn is_limited(&self) -> bool {
-        self.callable.len() / 2 < self.ejected.len() + self.spared.len()
+        self.available.len() / 2 < self.ejected.len() + self.spared.len()
     }
 
     fn is_ejected(&self, address: &Address) -> bool {
-        let Some(Some(since)) = self.callable.get(address) else {
+        let Some(Some(since)) = self.available.get(address) else {
             return false;
         };
         self.ejected.contains(&(*since, address.clone()))
@@ -55,7 +55,7 @@ impl ClusterSuspects {
     /// Ejects the oldest suspects up to the limit, and spares the others. Adds the addresses that
     /// it has moved to `changed`.
     fn apply_limit(&mut self, changed: &mut BTreeSet<Address>) {
-        let limit = self.callable.len() / 2;
+        let limit = self.available.len() / 2;
         while (self.ejected.len() < limit || self.spared.first() < self.ejected.last())
             && let Some(oldest) = self.spared.pop_first()
         {
@@ -72,22 +72,22 @@ impl ClusterSuspects {
 }
 
 impl ServiceSuspects {
-    /// Updates whether an address is callable, and whether it is suspected.
+    /// Updates whether an address is available, and whether it is suspected.
     fn recount(&mut self, view: &ServiceView, address: &Address) {
         let cluster = self.clusters.entry(address.cluster.clone()).or_default();
-        if let Some(Some(since)) = cluster.callable.remove(address) {
+        if let Some(Some(since)) = cluster.available.remove(address) {
             let suspect = (since, address.clone());
             cluster.ejected.remove(&suspect);
             cluster.spared.remove(&suspect);
         }
 
-        if let Some(publisher) = view.callable_publisher(address) {
+        if let Some(publisher) = view.available_publisher(address) {
             let suspected_at = publisher.publication.suspected_at;
-            cluster.callable.insert(address.clone(), suspected_at);
+            cluster.available.insert(address.clone(), suspected_at);
             if let Some(since) = suspected_at {
                 cluster.spared.insert((since, address.clone()));
             }
-        } else if cluster.callable.is_empty() {
+        } else if cluster.available.is_empty() {
             self.clusters.remove(&address.cluster);
         }
     }
@@ -106,7 +106,7 @@ impl ServiceSuspects {
 
             for address in publisher.instances().iter().map(address) {
                 let counted = self.clusters.get(&address.cluster);
-                if !counted.is_some_and(|counted| counted.callable.contains_key(&address)) {
+                if !counted.is_some_and(|counted| counted.available.contains_key(&address)) {
                     self.recount(view, &address);
                 }
             }
@@ -227,14 +227,14 @@ impl ServiceView {
         view
     }
 
-    /// The publisher of the visible instance at an address, if that is callable apart from
+    /// The publisher of the visible instance at an address, if that is available apart from
     /// suspicion. Linked sites do not count, because each node decides by itself when to use them.
-    fn callable_publisher<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
+    fn available_publisher<'a>(&'a self, address: &'a Address) -> Option<&'a Publisher> {
         let (publisher, instance) = self.newest_at(address)?;
-        let is_callable = self
+        let is_available = self
             .shown_without_suspicion(publisher, instance)
-            .is_callable();
-        (is_callable && publisher.client.id.site().is_none()).then_some(publisher)
+            .is_available();
+        (is_available && publisher.client.id.site().is_none()).then_some(publisher)
     }
 
     /// Panics unless following the changes has ejected the same instances as a full count would.
@@ -249,18 +249,23 @@ impl ServiceView {
         let mut clusters = BTreeMap::<_, Vec<_>>::new();
         for (_, instance) in self.visible() {
             let address = address(&instance);
-            if let Some(publisher) = self.callable_publisher(&address) {
-                let callable = clusters.entry(address.cluster.clone()).or_default();
-                callable.push((publisher.publication.suspected_at, address.clone()));
+            if let Some(publisher) = self.available_publisher(&address) {
+                let available = clusters.entry(address.cluster.clone()).or_default();
+                available.push((publisher.publication.suspected_at, address.clone()));
             }
         }
 
         let mut expected = BTreeSet::new();
-        for mut callable in clusters.into_values() {
-            let limit = callable.len() / 2;
-            callable.retain(|(suspected_at, _)| suspected_at.is_some());
-            callable.sort();
-            expected.extend(callable.into_iter().take(limit).map(|(_, address)| address));
+        for mut available in clusters.into_values() {
+            let limit = available.len() / 2;
+            available.retain(|(suspected_at, _)| suspected_at.is_some());
+            available.sort();
+            expected.extend(
+                available
+                    .into_iter()
+                    .take(limit)
+                    .map(|(_, address)| address),
+            );
         }
         assert!(
             expected.iter().eq(&self.ejected),

@@ -252,7 +252,7 @@ impl ServiceView {
 
     /// The instances that clients should call: enabled, at the site in use, with a positive weight,
     /// and healthy. Once the protection threshold is reached, unhealthy ones are included too.
-    pub fn callable(&self) -> Vec<Cow<'_, Instance>> {
+    pub fn available(&self) -> Vec<Cow<'_, Instance>> {
         let mut shown: Vec<_> = self
             .visible()
             .map(|(_, instance)| instance)
@@ -270,12 +270,12 @@ impl ServiceView {
         shown
     }
 
-    /// Whether one of the [callable](Self::callable) instances is healthy and not suspected. The
+    /// Whether one of the [available](Self::available) instances is healthy and not suspected. The
     /// others get calls only because of the protection threshold or the limit on ejections.
     pub fn has_working_instance(&self) -> bool {
         self.newest().into_values().any(|(publisher, instance)| {
             let shown = self.shown(publisher, instance);
-            self.serves(&shown) && shown.is_callable() && !publisher.is_suspected()
+            self.serves(&shown) && shown.is_available() && !publisher.is_suspected()
         })
     }
 }

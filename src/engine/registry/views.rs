@@ -371,7 +371,7 @@ impl Views {
     }
 
     /// The number of services for which a client publishes, or 0 for an unknown client. Load
-    /// shedding uses it to decide whether to refuse a registration.
+    /// shedding uses it to decide whether to reject a registration.
     pub fn count_publications(&self, id: &ClientId) -> usize {
         let client = self.index.read().clients.get(id).cloned();
         client.map_or(0, |client| client.lock().publishes.len())

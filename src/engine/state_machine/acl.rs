@@ -10,11 +10,11 @@ use roster_model::{
 use crate::state_machine::apply::Edit;
 
 impl Edit<'_> {
-    /// Applies a change of users, roles, permissions or token keys. An error becomes a refusal.
+    /// Applies a change of users, roles, permissions or token keys. An error becomes a rejection.
     pub(super) fn apply_access(&mut self, operation: AccessOperation) -> Outcome {
         match self.try_access(operation) {
             Ok(()) => Outcome::Done,
-            Err(error) => Outcome::Refused(RegistryError::Access(error)),
+            Err(error) => Outcome::Rejected(RegistryError::Access(error)),
         }
     }
 
@@ -370,11 +370,11 @@ mod tests {
         }
     }
 
-    /// Why an operation is refused. None if it is done.
-    fn refused(group: &mut StandaloneMachine, operation: AccessOperation) -> Option<AccessError> {
+    /// Why an operation is rejected. None if it is done.
+    fn rejected(group: &mut StandaloneMachine, operation: AccessOperation) -> Option<AccessError> {
         match group.propose(Proposal::Access(operation)).0 {
             Outcome::Done => None,
-            Outcome::Refused(RegistryError::Access(error)) => Some(error),
+            Outcome::Rejected(RegistryError::Access(error)) => Some(error),
             other => panic!("{other:?}"),
         }
     }
@@ -383,36 +383,36 @@ mod tests {
     fn somebody_always_stays_an_admin() {
         let group = &mut StandaloneMachine::default();
         assert_eq!(
-            refused(group, AccessOperation::CreateFirstAdmin(user("ann"))),
+            rejected(group, AccessOperation::CreateFirstAdmin(user("ann"))),
             None
         );
         assert_eq!(
-            refused(group, AccessOperation::CreateFirstAdmin(user("eve"))),
+            rejected(group, AccessOperation::CreateFirstAdmin(user("eve"))),
             Some(AccessError::AdminExists)
         );
         let last = |name: &str| Some(AccessError::LastAdmin(name.into()));
         assert_eq!(
-            refused(group, AccessOperation::DeleteUser("ann".into())),
+            rejected(group, AccessOperation::DeleteUser("ann".into())),
             last("ann")
         );
         assert_eq!(
-            refused(group, AccessOperation::RemoveRole(ADMIN_ROLE.into(), None)),
+            rejected(group, AccessOperation::RemoveRole(ADMIN_ROLE.into(), None)),
             last("ann")
         );
         assert_eq!(
-            refused(group, AccessOperation::CreateUser(user("bob"))),
+            rejected(group, AccessOperation::CreateUser(user("bob"))),
             None
         );
         assert_eq!(
-            refused(group, AccessOperation::AddRole(member(ADMIN_ROLE, "bob"))),
+            rejected(group, AccessOperation::AddRole(member(ADMIN_ROLE, "bob"))),
             None
         );
         assert_eq!(
-            refused(group, AccessOperation::DeleteUser("ann".into())),
+            rejected(group, AccessOperation::DeleteUser("ann".into())),
             None
         );
         assert_eq!(
-            refused(group, AccessOperation::DeleteUser("bob".into())),
+            rejected(group, AccessOperation::DeleteUser("bob".into())),
             last("bob")
         );
     }
@@ -422,26 +422,26 @@ mod tests {
         let group = &mut StandaloneMachine::default();
         let add = AccessOperation::AddRole(member("shop", "ann"));
         assert_eq!(
-            refused(group, add.clone()),
+            rejected(group, add.clone()),
             Some(AccessError::NoUser("ann".into()))
         );
         let create = AccessOperation::CreateUser(user("ann"));
-        assert_eq!(refused(group, create.clone()), None);
+        assert_eq!(rejected(group, create.clone()), None);
         assert_eq!(
-            refused(group, create.clone()),
+            rejected(group, create.clone()),
             Some(AccessError::UserExists("ann".into()))
         );
-        assert_eq!(refused(group, add.clone()), None);
+        assert_eq!(rejected(group, add.clone()), None);
         assert_eq!(
-            refused(group, add),
+            rejected(group, add),
             Some(AccessError::RoleExists("shop".into(), "ann".into()))
         );
         assert_eq!(
-            refused(group, AccessOperation::DeleteUser("ann".into())),
+            rejected(group, AccessOperation::DeleteUser("ann".into())),
             None
         );
         // Otherwise somebody who gets the name later would have the roles, too.
-        assert_eq!(refused(group, create), None);
+        assert_eq!(rejected(group, create), None);
         assert_eq!(
             group
                 .state
@@ -483,17 +483,17 @@ mod tests {
     fn a_rotation_neither_ends_nor_prolongs_the_passwords_of_earlier_ones() {
         let group = &mut StandaloneMachine::default();
         let unknown = AccessError::NoUser("ann".into());
-        assert_eq!(refused(group, rotation("b", 0, 10)), Some(unknown));
+        assert_eq!(rejected(group, rotation("b", 0, 10)), Some(unknown));
 
-        refused(group, AccessOperation::CreateUser(User::new("ann", "a")));
+        rejected(group, AccessOperation::CreateUser(User::new("ann", "a")));
         for (hash, until) in [("b", 10), ("c", 90), ("d", 20)] {
-            assert_eq!(refused(group, rotation(hash, 0, until)), None);
+            assert_eq!(rejected(group, rotation(hash, 0, until)), None);
         }
         let full = AccessError::TooManyOldPasswords("ann".into());
-        assert_eq!(refused(group, rotation("e", 9, 30)), Some(full));
+        assert_eq!(rejected(group, rotation("e", 9, 30)), Some(full));
         assert_eq!(old_passwords(group), ["a@10", "b@90", "c@20"]);
 
-        assert_eq!(refused(group, rotation("e", 10, 30)), None);
+        assert_eq!(rejected(group, rotation("e", 10, 30)), None);
         assert_eq!(old_passwords(group), ["b@90", "c@20", "d@30"]);
         assert_eq!(stored_ann(group).password, "e");
     }
@@ -501,14 +501,14 @@ mod tests {
     #[test]
     fn an_extension_revives_no_password() {
         let group = &mut StandaloneMachine::default();
-        refused(group, AccessOperation::CreateUser(User::new("ann", "a")));
-        refused(group, rotation("b", 0, 10));
-        refused(group, rotation("c", 0, 20));
+        rejected(group, AccessOperation::CreateUser(User::new("ann", "a")));
+        rejected(group, rotation("b", 0, 10));
+        rejected(group, rotation("c", 0, 20));
 
-        assert_eq!(refused(group, extension(10, 50)), None);
+        assert_eq!(rejected(group, extension(10, 50)), None);
         assert_eq!(old_passwords(group), ["b@50"]);
         let over = AccessError::NoRotation("ann".into());
-        assert_eq!(refused(group, extension(50, 90)), Some(over));
+        assert_eq!(rejected(group, extension(50, 90)), Some(over));
     }
 
     #[test]
@@ -518,10 +518,10 @@ mod tests {
             (AccessOperation::SetPassword(User::new("ann", "c")), "c"),
         ] {
             let group = &mut StandaloneMachine::default();
-            refused(group, AccessOperation::CreateUser(User::new("ann", "a")));
-            refused(group, rotation("b", 0, 10));
+            rejected(group, AccessOperation::CreateUser(User::new("ann", "a")));
+            rejected(group, rotation("b", 0, 10));
 
-            assert_eq!(refused(group, end), None);
+            assert_eq!(rejected(group, end), None);
             assert_eq!(stored_ann(group), User::new("ann", password));
         }
     }
@@ -529,9 +529,9 @@ mod tests {
     #[test]
     fn old_keys_are_kept_until_their_tokens_end() {
         let group = &mut StandaloneMachine::default();
-        assert_eq!(refused(group, AccessOperation::FirstKey([1].into())), None);
+        assert_eq!(rejected(group, AccessOperation::FirstKey([1].into())), None);
         assert_eq!(
-            refused(group, AccessOperation::FirstKey([2].into())),
+            rejected(group, AccessOperation::FirstKey([2].into())),
             None,
             "another node was faster"
         );
@@ -541,7 +541,7 @@ mod tests {
                 now,
                 until: now + 10,
             };
-            assert_eq!(refused(group, operation), None);
+            assert_eq!(rejected(group, operation), None);
         }
         let Some(CommittedValue::TokenKeys(keys)) = group.state.get(&CommittedKey::TokenKeys)
         else {
@@ -568,7 +568,7 @@ mod tests {
 
         for name in ["ann", "bob"] {
             assert_eq!(
-                refused(group, AccessOperation::DeleteUser(name.into())),
+                rejected(group, AccessOperation::DeleteUser(name.into())),
                 None
             );
         }

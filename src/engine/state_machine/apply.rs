@@ -37,7 +37,7 @@ pub struct ApplyResult {
 impl State {
     /// Applies a proposal at most once, and returns its outcome with the changes for the registry
     /// and the disk. A repeated `id` changes nothing and gets the first outcome, or `Outcome::Late`
-    /// if that may have been forgotten. Of a refused proposal only the outcome is stored.
+    /// if that may have been forgotten. Of a rejected proposal only the outcome is stored.
     pub fn apply(&mut self, id: &ProposalId, command: impl Into<Command>) -> ApplyResult {
         let command = command.into();
         let earlier_outcome = self.earlier_outcome(id);
@@ -48,7 +48,7 @@ impl State {
             limits: command.limits,
             is_restore: command.is_restore,
             undo: Vec::new(),
-            refusal: None,
+            rejection: None,
         };
 
         let outcome = match earlier_outcome {
@@ -70,8 +70,8 @@ impl State {
     /// Applies a proposal to a copy of the state that no log belongs to.
     pub(crate) fn apply_without_id(&mut self, command: Command) -> ApplyResult {
         // Nodes draw their origins at random, so none has this one. Each proposal advances the
-        // turn.
-        let number = self.turn + 1;
+        // sequence number.
+        let number = self.sequence + 1;
         self.apply(
             &ProposalId {
                 origin: 0,
@@ -106,7 +106,7 @@ pub(super) struct Edit<'a> {
     /// Under limits: each changed key with the encoding of its earlier value, the oldest first.
     undo: Vec<(CommittedKey, Option<Bytes>)>,
     /// The limit that a value has exceeded. Then no further values are stored.
-    refusal: Option<StorageError>,
+    rejection: Option<StorageError>,
 }
 
 impl Edit<'_> {
@@ -116,7 +116,7 @@ impl Edit<'_> {
             Some(request) => self.apply_audited(*request, command.change),
             None => self.apply_proposal(command.change),
         };
-        let Some(refusal) = self.refusal.take() else {
+        let Some(rejection) = self.rejection.take() else {
             return outcome;
         };
 
@@ -125,7 +125,7 @@ impl Edit<'_> {
         }
         self.changes.clear();
         self.pairs.clear();
-        Outcome::Refused(refusal.into())
+        Outcome::Rejected(rejection.into())
     }
 
     /// Applies a proposal of any kind, and returns its outcome. Does not check whether it is a
@@ -216,7 +216,7 @@ impl Edit<'_> {
     }
 
     /// Applies a change of what operators set on a service, its clusters or its instances. Enabling
-    /// an instance also ends its drain. Refuses only to create an existing service, or to remove
+    /// an instance also ends its drain. Rejects only to create an existing service, or to remove
     /// one with persistent instances.
     fn apply_metadata(&mut self, operation: MetadataOperation) -> Outcome {
         match operation {
@@ -227,7 +227,7 @@ impl Edit<'_> {
             } => {
                 let key = CommittedKey::Service(service.clone());
                 if self.state.get(&key).is_some() {
-                    return Outcome::Refused(RegistryError::ServiceExists(service));
+                    return Outcome::Rejected(RegistryError::ServiceExists(service));
                 }
                 self.put_service(service, ephemeral, metadata);
             }
@@ -247,8 +247,8 @@ impl Edit<'_> {
                 cluster,
                 mut metadata,
             } => {
-                // The stored pace of the health checks stays, unless the update has one.
-                metadata.pace = metadata.pace.or(self.cluster(&service, &cluster).pace);
+                // The stored timing of the health checks stays, unless the update has one.
+                metadata.timing = metadata.timing.or(self.cluster(&service, &cluster).timing);
                 self.put_cluster(service, cluster, metadata);
             }
             MetadataOperation::HealthCheck {
@@ -338,11 +338,11 @@ impl Edit<'_> {
         }
     }
 
-    /// Removes a service with its cluster settings, overrides and drains. Refuses while it has
+    /// Removes a service with its cluster settings, overrides and drains. Rejects while it has
     /// persistent instances.
     fn remove_service(&mut self, service: ServiceKey) -> Outcome {
         if self.state.instances.has_service(&service) {
-            return Outcome::Refused(RegistryError::NotEmpty(service));
+            return Outcome::Rejected(RegistryError::NotEmpty(service));
         }
 
         // Each scan begins at the smallest key of its kind, and stays within this service.
@@ -388,18 +388,18 @@ impl Edit<'_> {
         }
     }
 
-    /// Creates, updates or deletes a namespace. Only a creation can be refused: for a taken id, or
+    /// Creates, updates or deletes a namespace. Only a creation can be rejected: for a taken id, or
     /// at the limit.
     fn apply_namespace(&mut self, operation: NamespaceOperation) -> Outcome {
         match operation {
             NamespaceOperation::Create(namespace) => {
                 let key = CommittedKey::Namespace(namespace.id.clone());
                 if namespace.id == DEFAULT_NAMESPACE || self.state.get(&key).is_some() {
-                    return Outcome::Refused(RegistryError::NamespaceExists(namespace.id));
+                    return Outcome::Rejected(RegistryError::NamespaceExists(namespace.id));
                 }
 
                 if self.state.count_namespaces() >= limits::NAMESPACES {
-                    return Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES));
+                    return Outcome::Rejected(RegistryError::TooManyNamespaces(limits::NAMESPACES));
                 }
                 self.put(CommittedValue::Namespace(namespace));
             }
@@ -425,9 +425,9 @@ impl Edit<'_> {
     }
 
     /// Stores a value. If it differs from the old one, records the change for the registry and the
-    /// disk. If it exceeds a limit, the whole proposal is refused in the end.
+    /// disk. If it exceeds a limit, the whole proposal is rejected in the end.
     pub(super) fn put(&mut self, mut value: CommittedValue) {
-        if self.refusal.is_some() {
+        if self.rejection.is_some() {
             return;
         }
 
@@ -444,7 +444,7 @@ impl Edit<'_> {
                 self.pairs.push((key, Some(bytes)));
             }
             Ok(_) => {}
-            Err(refusal) => self.refusal = Some(refusal),
+            Err(rejection) => self.rejection = Some(rejection),
         }
     }
 

@@ -228,8 +228,8 @@ impl State {
 }
 
 impl Edit<'_> {
-    /// Applies a change, and records who asked for it. A proposal that is refused or changes nothing
-    /// gets no record.
+    /// Applies a change, and records who asked for it. A proposal that is rejected or changes
+    /// nothing gets no record.
     pub(super) fn apply_audited(
         &mut self,
         mut request: AuditedRequest,
@@ -239,7 +239,7 @@ impl Edit<'_> {
             target, namespace, ..
         } = Description::of(&change);
         let outcome = self.apply_proposal(change);
-        if matches!(outcome, Outcome::Refused(_)) || self.changes.is_empty() {
+        if matches!(outcome, Outcome::Rejected(_)) || self.changes.is_empty() {
             return outcome;
         }
 

@@ -134,7 +134,7 @@ impl FormerConfigs {
 }
 
 impl Edit<'_> {
-    /// Publishes or removes a config. An error becomes a refusal.
+    /// Publishes or removes a config. An error becomes a rejection.
     pub(super) fn apply_config(&mut self, operation: ConfigOperation) -> Outcome {
         let changed = match operation {
             ConfigOperation::Publish {
@@ -167,7 +167,7 @@ impl Edit<'_> {
             },
         };
         changed.map_or_else(
-            |refusal| Outcome::Refused(refusal.into()),
+            |rejection| Outcome::Rejected(rejection.into()),
             |()| Outcome::Done,
         )
     }
@@ -257,7 +257,8 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Removes a config. If it is gone already, its gray releases were started afterwards, and stay.
+    /// Removes a config. If it is gone already, its gray releases were started afterwards, and
+    /// stay.
     fn remove_if_present(
         &mut self,
         key: &ConfigKey,
@@ -392,9 +393,10 @@ impl Edit<'_> {
         removed.extend(target);
 
         for (index, config) in removed.into_iter().enumerate() {
-            // Each removal needs a revision of its own, and revisions are numbered by the turn.
+            // Each removal needs a revision of its own, and revisions are numbered by the sequence
+            // number.
             if index > 0 {
-                self.state.turn += 1;
+                self.state.sequence += 1;
             }
             self.remove(CommittedKey::Config(
                 key.clone(),
@@ -421,7 +423,7 @@ impl Edit<'_> {
         };
         if !self.state.former_configs(&config.key).any(is_it) {
             config.revision = self.next_revision();
-            self.state.turn += 1;
+            self.state.sequence += 1;
             let history = self.add_former_version(config, end.by, end.is_removal);
             self.trim_history(&history);
         }
@@ -429,7 +431,7 @@ impl Edit<'_> {
 
     /// The revision for the config change of the current proposal. Does not advance the counter.
     pub(super) fn next_revision(&self) -> u64 {
-        self.state.turn + 1
+        self.state.sequence + 1
     }
 
     /// The stored gray release `gray` of a config, or the config itself if that name is empty.
@@ -472,7 +474,8 @@ impl Edit<'_> {
         names.filter(|name| !name.is_empty()).collect()
     }
 
-    /// Whether a new version of a config has the content of one before the version that it replaces.
+    /// Whether a new version of a config has the content of one before the version that it
+    /// replaces.
     pub(super) fn was_published(&self, config: &Config) -> bool {
         let mut earlier = self
             .state

@@ -2,7 +2,7 @@
 //!
 //! An origin is one incarnation of one node. It numbers its proposals, and sends with each the
 //! oldest number that a caller still waits for. Outcomes of older proposals are forgotten. If such
-//! a proposal arrives after all, it is refused as late, because nobody knows whether it was
+//! a proposal arrives after all, it is rejected as late, because nobody knows whether it was
 //! applied. Numbers of different origins are never compared, and no clock is read: clocks may be
 //! wrong.
 
@@ -30,8 +30,10 @@ pub(super) struct AppliedProposal {
     outcome: Outcome,
     /// The oldest number of the same origin that somebody waited for when this proposal was made.
     oldest: u64,
-    /// The turn of the state after this proposal.
-    pub(super) turn: u64,
+    /// The sequence number of the state after this proposal.
+    // Backups of 1.0.0-rc.2 have this name.
+    #[serde(rename = "turn")]
+    pub(super) sequence: u64,
 }
 
 impl State {
@@ -54,7 +56,7 @@ impl State {
             .map(|((_, number), done)| (*number, &done.0))
     }
 
-    /// The smallest proposal number of an origin that is not refused as late. It depends only on
+    /// The smallest proposal number of an origin that is not rejected as late. It depends only on
     /// the origin's newest proposal, which is forgotten last, so it is the same after a restart.
     fn oldest_accepted_number(&self, origin: u128) -> u64 {
         let newest = self.applied_proposals(origin).next_back();
@@ -63,32 +65,32 @@ impl State {
         })
     }
 
-    /// Each remembered proposer as `(turn of its newest proposal, origin)`, so the minimum is the
-    /// one that has been idle longest.
+    /// Each remembered proposer as `(sequence of its newest proposal, origin)`, so the minimum is
+    /// the one that has been idle longest.
     fn origins(&self) -> impl Iterator<Item = (u64, u128)> {
         let mut next = Some(0);
         iter::from_fn(move || {
             let (origin, _) = *self.applied.range((next?, 0)..).next()?.0;
             next = origin.checked_add(1);
             let (_, newest) = self.applied_proposals(origin).next_back()?;
-            Some((newest.turn, origin))
+            Some((newest.sequence, origin))
         })
     }
 }
 
 impl Edit<'_> {
-    /// Stores the outcome of a proposal for deduplication, and advances the turn. Also forgets a
-    /// few outcomes that its proposer no longer waits for and, beyond [`ORIGINS`], all
-    /// outcomes of the idlest one.
+    /// Stores the outcome of a proposal for deduplication, and advances the sequence. Also forgets
+    /// a few outcomes that its proposer no longer waits for and, beyond [`ORIGINS`], all outcomes
+    /// of the idlest one.
     pub(super) fn remember_outcome(&mut self, id: &ProposalId, outcome: Outcome) {
         let is_new_origin = self.state.applied_proposals(id.origin).next().is_none();
 
-        self.state.turn += 1;
+        self.state.sequence += 1;
         let done = AppliedProposal {
             outcome,
             // The oldest number that a caller still waits for; this proposal counts too.
             oldest: id.oldest.min(id.number),
-            turn: self.state.turn,
+            sequence: self.state.sequence,
         };
         let disk_write = self.state.set_applied((id.origin, id.number), Some(done));
         self.pairs.extend(disk_write);
@@ -103,7 +105,7 @@ impl Edit<'_> {
 
     /// Forgets all outcomes of the origin that has proposed nothing for the longest.
     fn forget_idlest_origin(&mut self) {
-        let (_last_turn, idlest) = self.state.origins().min().expect("there are origins");
+        let (_last_sequence, idlest) = self.state.origins().min().expect("there are origins");
         let numbers = self
             .state
             .applied_proposals(idlest)

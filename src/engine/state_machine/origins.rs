@@ -93,7 +93,7 @@ impl Edit<'_> {
 
     /// Applies a change that a migration copies from Nacos, and stores the digest that both sides
     /// now share. If the value has changed here since the copy was planned, does nothing and still
-    /// returns `Done`. A refused change stores no digest.
+    /// returns `Done`. A rejected change stores no digest.
     fn copy(
         &mut self,
         ValueCopy {
@@ -107,7 +107,7 @@ impl Edit<'_> {
             return Outcome::Done;
         }
         match (change.map(|change| self.apply_proposal(change)), digest) {
-            (Some(refused @ Outcome::Refused(_)), _) => return refused,
+            (Some(rejected @ Outcome::Rejected(_)), _) => return rejected,
             (_, Some(digest)) => self.put(CommittedValue::Copied(Box::new(key), digest)),
             (_, None) => self.remove(CommittedKey::Copied(Box::new(key))),
         }

@@ -50,7 +50,7 @@ pub struct State {
     /// The sum of the hashes of all pairs.
     hash: u64,
     /// Grows with each proposal. It numbers the revisions of configs.
-    pub(super) turn: u64,
+    pub(super) sequence: u64,
     pub(super) former: FormerConfigs,
     pub(super) audit: AuditIndex,
     /// The bytes that count towards the limits. They follow from the pairs.
@@ -289,8 +289,8 @@ impl State {
         Ok(())
     }
 
-    /// The changes that turn this state into `newer`, removals first. They update the registry when
-    /// the whole state is replaced at once, as by a snapshot. Reads all values of both states.
+    /// The changes that turn this state into `newer`, removals first. They update the registry
+    /// when the whole state is replaced at once, as by a snapshot. Reads all values of both states.
     pub fn differences(&self, newer: &Self) -> Vec<CommittedChange> {
         let gone = self
             .all_values()
@@ -327,8 +327,8 @@ impl State {
         }
     }
 
-    /// Undoes the changes of a key since [`Self::encoded`] returned `earlier` for it. The value gets
-    /// the very same bytes again, because readers share them with the state.
+    /// Undoes the changes of a key since [`Self::encoded`] returned `earlier` for it. The value
+    /// gets the very same bytes again, because readers share them with the state.
     pub(super) fn revert(&mut self, key: &CommittedKey, earlier: Option<Bytes>) {
         match earlier {
             Some(bytes) => self.insert_encoded(&decoded(&bytes), bytes),
@@ -336,8 +336,8 @@ impl State {
         };
     }
 
-    /// Adds or replaces a value, and updates the state hash and the usage. Returns the pair to write
-    /// to the disk, or `None` if the same value was there.
+    /// Adds or replaces a value, and updates the state hash and the usage. Returns the pair to
+    /// write to the disk, or `None` if the same value was there.
     pub(super) fn insert(&mut self, value: &CommittedValue) -> Option<Pair> {
         self.insert_encoded(value, encode_value(value))
     }
@@ -421,7 +421,7 @@ impl State {
     }
 
     /// Stores the outcome of the proposal `(origin, number)`, or forgets it for `None`, and updates
-    /// the state hash and the turn. Returns the pair to write to the disk, or `None` if nothing
+    /// the state hash and the sequence. Returns the pair to write to the disk, or `None` if nothing
     /// changed.
     pub(super) fn set_applied(
         &mut self,
@@ -431,7 +431,9 @@ impl State {
         let name = applied_key(id);
         let bytes = done.as_ref().map(encode);
         let new = bytes.as_ref().map(|bytes| pair_hash(&name, bytes));
-        self.turn = self.turn.max(done.as_ref().map_or(0, |done| done.turn));
+        self.sequence = self
+            .sequence
+            .max(done.as_ref().map_or(0, |done| done.sequence));
         let old = match done.zip(new) {
             Some(done) => self.applied.insert(id, Arc::new(done)),
             None => self.applied.remove(&id),

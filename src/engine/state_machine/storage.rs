@@ -47,7 +47,7 @@ pub(super) enum Account<'a> {
     /// The logouts of external identities, which have a reserve.
     Logouts,
     /// The former versions of configs, and the audit records. Old ones are dropped instead of
-    /// refusing new ones.
+    /// rejecting new ones.
     History,
 }
 
@@ -185,8 +185,8 @@ pub(super) fn config_charge(config: &Config, key_bytes: usize) -> usize {
     key_charge(key_bytes) + CONFIG_OVERHEAD + content + TEXT_COPIES * texts
 }
 
-/// Fails if a proposal has a part that is too large for any value. The state machine would refuse it
-/// too, but only after all nodes have written it to their logs.
+/// Fails if a proposal has a part that is too large for any value. The state machine would reject
+/// it too, but only after all nodes have written it to their logs.
 pub(crate) fn check_parts(proposal: &Proposal) -> Result<(), StorageError> {
     match proposal {
         Proposal::Metadata(
@@ -323,7 +323,7 @@ impl Usage {
         }
     }
 
-    /// The bytes in an account. 0 for those that refuse nothing.
+    /// The bytes in an account. 0 for those that reject nothing.
     pub(super) fn bytes(&self, account: Account<'_>) -> usize {
         match account {
             Account::Namespace(id) => self.data.by_namespace.get(id),
@@ -351,7 +351,7 @@ impl Usage {
         }
     }
 
-    /// How full an account is. `None` for those that refuse nothing.
+    /// How full an account is. `None` for those that reject nothing.
     fn level(&self, account: Account<'_>, limits: StorageLimits) -> Option<StorageLevel> {
         let (scope, limit) = match account {
             Account::Namespace(id) => {

@@ -333,7 +333,7 @@ fn describe_close(language: Language, reason: CloseReason) -> String {
             phrase!(language, "connection-stalled")
         }
         CloseReason::ShuttingDown => phrase!(language, "connection-node-stopped"),
-        CloseReason::NeverSetUp | CloseReason::Refused => {
+        CloseReason::NeverSetUp | CloseReason::Rejected => {
             phrase!(language, "connection-rejected")
         }
     }

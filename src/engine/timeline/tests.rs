@@ -121,7 +121,7 @@ fn an_event_of_several_nodes_is_shown_once_from_the_best_informed_node() {
         texts(&timeline),
         [
             "The client 10.0.0.5:40123 (Nacos-Java-Client:v2.5.1) registered it at n2:1.",
-            "The connection of its client broke: the process was killed or crashed, or the \
+            "Its client's connection broke: the process was killed or crashed, or the \
              network failed. All 3 subscribers had the new list after 30 ms.",
         ]
     );
@@ -259,7 +259,7 @@ fn node_events_before_the_first_service_event_are_left_out() {
     timeline.drop_leading_node_events();
     assert_eq!(
         texts(&timeline)[1],
-        "The node n3:1 was down for n1:1, n2:1."
+        "n1:1, n2:1 marked the node n3:1 as down."
     );
     assert_eq!(timeline.moments.len(), 2);
     timeline.retain(|_| false);
@@ -282,7 +282,7 @@ fn the_answer_begins_with_the_missing_instances() {
         port: Some(8080),
         ..ExplainScope::default()
     };
-    let missing = "10.0.0.5:8080 of orders is missing since 1970-01-01 00:01:00 UTC. Its client \
+    let missing = "10.0.0.5:8080 of orders has been missing since 1970-01-01 00:01:00 UTC. Its client \
                    deregistered it.";
     assert_eq!(answer(&asked, &timeline, &BTreeMap::new()), [missing]);
     let other = Address {

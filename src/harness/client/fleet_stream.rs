@@ -66,7 +66,7 @@ impl FleetStream {
         let deadline = Instant::now() + channel.timeout;
         loop {
             match call("HealthCheckRequest").await {
-                Err(NacosClientError::Refused { .. }) if Instant::now() < deadline => {
+                Err(NacosClientError::Rejected { .. }) if Instant::now() < deadline => {
                     sleep(REGISTRATION_POLL).await;
                 }
                 result => return result.map(|_| stream),

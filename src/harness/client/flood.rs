@@ -14,7 +14,7 @@ const CONNECTIONS: usize = 300;
 const IN_FLIGHT: usize = 64;
 
 /// Overloads `node` for `duration`: 300 connections keep 64 registrations each in flight. Returns
-/// the number of responses, including refusals.
+/// the number of responses, including rejections.
 ///
 /// The flood has a thread of its own. On the runtime of the caller it would slow the clients that
 /// are measured.
@@ -59,7 +59,7 @@ async fn keep_registering(node: ServerEndpoint, number: usize, counters: Arc<Cal
             stream::iter(versions)
                 .for_each_concurrent(IN_FLIGHT, |version| async move {
                     let instance = ClientInstance::new(60_000 + number, 80, version);
-                    // Refusals are expected.
+                    // Rejections are expected.
                     let _ = client.register(service, &instance).await;
                 })
                 .await;

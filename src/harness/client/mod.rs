@@ -511,7 +511,8 @@ async fn connect_tls(
     Ok(TokioIo::new(stream))
 }
 
-/// Parses a response. A refusal is a failed call, and a response of another type is a wrong answer.
+/// Parses a response. A rejection is a failed call, and a response of another type is a wrong
+/// answer.
 fn check(
     request_kind: &str,
     expected_kind: &str,
@@ -568,7 +569,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_errors_and_foreign_types_are_wrong() {
+    fn rejections_are_errors_and_foreign_types_are_wrong() {
         let check = |actual_kind: &str, body: &str| {
             check(
                 "InstanceRequest",

@@ -18,7 +18,7 @@ pub enum CallError {
     Failed(String),
     /// An HTTP response with another status than 200.
     #[error("{status}: {text}")]
-    Refused {
+    Rejected {
         /// The HTTP status.
         status: u16,
         /// The body of the response.
@@ -40,8 +40,8 @@ pub struct CallCounters {
     pushes: AtomicU64,
     push_bytes: AtomicU64,
     wire_bytes: AtomicU64,
-    /// Refused HTTP requests by status.
-    refused: Mutex<BTreeMap<u16, u64>>,
+    /// Rejected HTTP requests by status.
+    rejected: Mutex<BTreeMap<u16, u64>>,
     notes: Mutex<Vec<String>>,
 }
 
@@ -79,15 +79,15 @@ impl CallCounters {
     pub fn failure(&self, error: &CallError) {
         match error {
             CallError::Failed(text) => self.error(text),
-            CallError::Refused { status, .. } => {
-                *self.refused.lock().entry(*status).or_default() += 1;
+            CallError::Rejected { status, .. } => {
+                *self.rejected.lock().entry(*status).or_default() += 1;
                 self.error(&error.to_string());
             }
             CallError::Wrong(text) => self.wrong(text),
         }
     }
 
-    /// Counts a call that failed or was refused.
+    /// Counts a call that failed or was rejected.
     pub fn error(&self, text: &str) {
         self.errors.fetch_add(1, Relaxed);
         self.note(text);
@@ -142,9 +142,9 @@ impl CallCounters {
         )
     }
 
-    /// The number of refused HTTP requests by status.
-    pub fn refusals(&self) -> BTreeMap<u16, u64> {
-        self.refused.lock().clone()
+    /// The number of rejected HTTP requests by status.
+    pub fn rejections(&self) -> BTreeMap<u16, u64> {
+        self.rejected.lock().clone()
     }
 
     /// The first few different texts of failures.

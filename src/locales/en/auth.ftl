@@ -1,7 +1,7 @@
 ## Entries of the audit trail
 
-audit-rejected-repeatedly = refused { $count } times: { $asked }
-audit-rejected = refused: { $asked }
+audit-rejected-repeatedly = rejected { $count } times: { $asked }
+audit-rejected = rejected: { $asked }
 audit-outcome-unknown = failed, or unknown: { $asked }
 audit-no-visible-change = no visible change: { $asked }
 audit-no-value = nothing
@@ -10,18 +10,18 @@ audit-entries-missing = entries that could not be written: { $count }
 ## Single sign-on. Nacos clients show the errors about tokens, so these begin like those of Nacos.
 
 oidc-off = Single sign-on is not configured on this node.
-oidc-unavailable = The provider of single sign-on cannot be used now: { $why }
-oidc-unsupported = The provider of single sign-on does not offer this way to sign in.
-oidc-refused = The provider of single sign-on has refused the sign-in: { $why }
+oidc-unavailable = The identity provider is unavailable: { $why }
+oidc-unsupported = The identity provider does not support this sign-in method.
+oidc-rejected = The identity provider rejected the sign-in: { $why }
 oidc-unsigned = token invalid! It is not a JWT that the provider has signed with a public key.
 oidc-wrong-signature = token invalid! Its signature matches no key of the provider.
 oidc-wrong-issuer = token invalid! Its issuer is not the one in oidc_issuer.
-oidc-wrong-audience = token invalid! Its audience is not Roster ({ $claim }). Let the provider add Roster as an audience, or check oidc_client_id and oidc_audiences.
+oidc-wrong-audience = token invalid! Its audience is not Roster ({ $claim }). Add Roster as an audience at the provider, or check oidc_client_id and oidc_audiences.
 oidc-expired = token expired! Get a new one from the provider.
 oidc-revoked = An admin has revoked the tokens of { $name }. A new token works once the identity is restored.
 oidc-not-yet-valid = token invalid! It is not valid yet. Check the clocks.
 oidc-invalid-claim = token invalid! Its claim { $claim } is missing or wrong.
-oidc-wrong-state = This browser has not begun this sign-in, or it took too long (wrong state). Sign in again.
+oidc-wrong-state = This sign-in timed out, or was started in another browser (wrong state). Sign in again.
 oidc-wrong-nonce = The provider's token belongs to another sign-in (wrong nonce). Sign in again.
 oidc-no-role = { $name } has no role in Roster. Its claim { $claim } has { $values }. Ask an admin to map one of these values in oidc_roles.
 oidc-no-roles-claim = { $name } has no role in Roster. The provider has sent no claim { $claim }. Ask an admin to check its groups there, and oidc_roles_claim.

@@ -25,7 +25,7 @@ overview = 概览
 services = 服务
 configs = 配置
 cluster = 集群
-origins = 来源
+origins = 迁移与站点
 problems = 问题
 namespaces = 命名空间
 users = 用户
@@ -216,7 +216,7 @@ does-not-exist = 不存在
 
 ## The overview, graphs, events and problems
 
-not-callable = 无法调用的服务
+unavailable-services = 无法调用的服务
 show-all = 查看全部
 nodes = 节点
 topology = 节点连通性
@@ -344,7 +344,7 @@ plan-keep = 内容相同
 plan-skip = 已存在，跳过
 plan-replace = 将修改
 plan-remove = 将删除
-plan-refused = 将被拒绝
+plan-rejected = 将被拒绝
 plan-no-diff = 预览过大，未显示差异。
 plan-unseen = 预览已变化，因此尚未执行任何修改。请检查后再次点击按钮。
 merged = 在你编辑期间，{ $user } 修改了此配置。双方的修改已合并，对方的修改会保留。

@@ -22,7 +22,7 @@ plan-one-connection = 1 个连接
 plan-connections = { $count } 个连接
 plan-one-instance = 1 个实例
 plan-instances = { $count } 个实例
-plan-refuses-http = 将被拒绝的 HTTP 客户端：{ $count }（{ $names }）。依赖其心跳的实例将被移除。
+plan-rejects-http = 将被拒绝的 HTTP 客户端：{ $count }（{ $names }）。依赖其心跳的实例将被移除。
 plan-clients-unknown = 未能统计全部客户端，受影响的客户端可能更多。
 plan-unreadable = 预览不包含你无权读取的内容的修改。
 
@@ -138,7 +138,7 @@ migration-blocker = 迁移存在阻碍：{ $summary }
 node-unresponsive = { $node } 不回答其他节点
 check-log-and-load = 检查它的日志和负载。
 instance-lists-differ = 节点的实例列表不一致：{ $groups }
-check-replication = 检查它们之间的网络。在每个节点上运行 `roster cluster status --wide` 可查看缺少的内容。
+check-replication = 检查它们之间的网络。在每个节点上运行 `roster status --wide` 可查看缺少的内容。
 
 ## Losses of instances
 

@@ -9,11 +9,10 @@ use super::{RootCertStore, TlsError, TlsFiles, client, roots, system_roots};
 /// The CA that a command trusts, and the certificate that it presents.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct ClientTlsArgs {
-    /// PEM file with the CA of the node's certificate; turns on TLS [default: the CAs that this
-    /// machine trusts]
+    /// PEM file with the nodes' CA; enables TLS [default: the system CAs]
     #[arg(long, env = "ROSTER_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// PEM file with a certificate for this command, if the node requires one; turns on TLS.
+    /// PEM file with a client certificate, if the node requires one; enables TLS.
     #[arg(
         long,
         env = "ROSTER_CLIENT_CERTIFICATE",

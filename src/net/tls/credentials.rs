@@ -89,7 +89,7 @@ impl TlsCredentials {
     }
 
     /// Builds the TLS settings for connections between nodes: for calling, and for answering. Both
-    /// sides need a certificate from one of the CAs. Fails if other nodes would refuse this
+    /// sides need a certificate from one of the CAs. Fails if other nodes would reject this
     /// certificate. Only the calling side checks the name `NODE_NAME` during the TLS handshake, so
     /// the answering side must call `is_node` afterwards.
     pub fn between_nodes(&self) -> Result<(ClientConfig, ServerConfig), NodeCertificateError> {
@@ -136,13 +136,13 @@ impl TlsCredentials {
     }
 }
 
-/// Why other nodes would refuse a certificate.
+/// Why other nodes would reject a certificate.
 #[derive(Debug, Error)]
 pub enum NodeCertificateError {
     /// It is for a client or for another server.
     #[error(
-        "it is not for a node, because it lacks the subject alternative name {NODE_NAME}; `roster \
-         cert create` creates one"
+        "it is not for a node, because it does not have the subject alternative name {NODE_NAME}; \
+         `roster cert create` creates one"
     )]
     NotForNodes,
     /// It comes from another CA.

@@ -40,8 +40,8 @@ pub enum TlsError {
     NoTrustedCa,
     /// A command has options for TLS, but the address of its node rules TLS out.
     #[error(
-        "--ca and --client-certificate need TLS, but --server begins with http://; write https://, \
-         or leave out these options and their variables"
+        "--ca and --client-certificate need TLS, but --server begins with http://; write \
+         https://, or omit these options and their variables"
     )]
     PlainAddress,
     /// A file has no certificate.
@@ -71,12 +71,12 @@ pub enum TlsError {
         /// What is wrong with it.
         cause: rustls::Error,
     },
-    /// Other nodes would refuse the certificate.
-    #[error("other nodes would refuse the certificate in {path}: {cause}")]
+    /// Other nodes would reject the certificate.
+    #[error("other nodes would reject the certificate in {path}: {cause}")]
     NotForNodes {
         /// The file with the certificate.
         path: PathBuf,
-        /// Why they would refuse it.
+        /// Why they would reject it.
         cause: NodeCertificateError,
     },
 }

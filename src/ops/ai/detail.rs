@@ -26,8 +26,8 @@ const DEFAULT_TRANSPORT: &str = "JSONRPC";
 const SHOWN_OFFERS: usize = 1_000;
 const SHOWN_CHARS: usize = 300;
 
-/// How long an SDK may use the endpoints that it has read: its polling interval of 10 s, and the time
-/// for its next query.
+/// How long an SDK may use the endpoints that it has read: its polling interval of 10 s, and the
+/// time for its next query.
 const ENDPOINT_LIFETIME: Millis = 11_000;
 
 /// A version with its endpoints (Nacos `McpServerDetailInfo` or `AgentCardDetailInfo`).
@@ -427,7 +427,7 @@ impl AiOps<'_> {
         };
 
         let mut instances: Vec<_> = view
-            .callable()
+            .available()
             .into_iter()
             .map(|one| one.into_owned())
             .collect();

@@ -181,7 +181,7 @@ impl EntryWriter<'_> {
         let Release { name, version, .. } = release;
         let mut entry = match (entry, mode) {
             (Some(_), ReleaseMode::Create) => {
-                let why = format!("{name} exists already; update it instead");
+                let why = format!("{name} already exists; update it instead");
                 return Err(AiError::Conflict(why));
             }
             (Some(entry), _) => entry,
@@ -488,8 +488,8 @@ impl EntryWriter<'_> {
         Ok(changes)
     }
 
-    /// A former version of a part, to be published again. It keeps its message, because that decides
-    /// whether it counts.
+    /// A former version of a part, to be published again. It keeps its message, because that
+    /// decides whether it counts.
     fn republished(&self, config: &Config) -> Config {
         let changed = ChangedBy {
             message: config.changed.message.clone(),
@@ -593,7 +593,7 @@ fn is_released(configs: &Configs, entry: &Entry, wanted: &ListedVersion) -> Resu
 
     if entry.key.kind == EntryKind::McpServer && stored != wanted.commit {
         return Err(AiError::Conflict(format!(
-            "{} has version `{}` already, with another content; release a new version",
+            "{} already has version `{}`, with different content; release a new version",
             entry.name, wanted.version
         )));
     }

@@ -70,7 +70,7 @@ impl IndexFormat {
 #[derive(Debug, Error)]
 pub enum ArchiveError {
     /// The zip format is broken.
-    #[error("the file is no zip, or it is damaged: {0}")]
+    #[error("the file is not a zip archive, or it is damaged: {0}")]
     Zip(#[from] ZipError),
     /// The zip exceeds the limit for files or for unpacked bytes.
     #[error(
@@ -302,7 +302,7 @@ struct Unpacker<'a> {
 }
 
 impl<'a> Unpacker<'a> {
-    /// Reads the directory of a zip. Refuses too many files, and duplicate names.
+    /// Reads the directory of a zip. Rejects too many files, and duplicate names.
     fn open(bytes: &'a [u8], limits: ArchiveLimits) -> Result<Self, ArchiveError> {
         // This comes first, because the reader takes several times the bytes of a record.
         if count_directory_records(bytes, 0) > limits.files {
@@ -322,7 +322,7 @@ impl<'a> Unpacker<'a> {
         })
     }
 
-    /// The files in their order, without folders. Refuses paths that lead out of the zip.
+    /// The files in their order, without folders. Rejects paths that lead out of the zip.
     fn list_files(&mut self) -> Result<Vec<PackedFile>, ArchiveError> {
         let mut files = Vec::new();
         for number in 0..self.zip.len() {
@@ -358,7 +358,7 @@ impl<'a> Unpacker<'a> {
             .checked_sub(content.len())
             .ok_or(ArchiveError::TooLarge(self.limits))?;
 
-        String::from_utf8(content).map_err(|_| invalid(name, "it is no text in UTF-8"))
+        String::from_utf8(content).map_err(|_| invalid(name, "it is not valid UTF-8"))
     }
 }
 
@@ -465,7 +465,7 @@ fn parse_yaml_index(
     for entry in index.metadata {
         if entry.group.trim().is_empty() || entry.data_id.trim().is_empty() {
             return Err(ArchiveError::Index(
-                "an entry lacks its group or its dataId".into(),
+                "an entry has no group or no dataId".into(),
             ));
         }
         entries.insert(format!("{}/{}", entry.group, entry.data_id), entry);

@@ -259,7 +259,7 @@ impl ConfigOps<'_> {
         Ok(())
     }
 
-    /// Fails if one of the `writes` would be refused, so that an import does not stop after a part
+    /// Fails if one of the `writes` would be rejected, so that an import does not stop after a part
     /// of them.
     fn check_writes(self, stored: &Configs, writes: &[Config]) -> Result<(), BatchError> {
         let invalid = |error: ConfigError| BatchError::Invalid(error.to_string());

@@ -33,7 +33,7 @@ impl Mistake {
 }
 
 /// Checks the syntax of a config's content, and returns the first mistake that the usual parsers of
-/// its format would refuse. A leading byte order mark is ignored. Text and HTML are valid unless
+/// its format would reject. A leading byte order mark is ignored. Text and HTML are valid unless
 /// they have an unresolved merge conflict.
 pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
     let text = text.trim_start_matches('\u{feff}');
@@ -109,7 +109,7 @@ fn without_position(error: &impl ToString) -> String {
 
 /// Checks YAML syntax as Spring does: a config may have several documents, but no duplicate key.
 fn check_yaml(text: &str) -> Result<(), Mistake> {
-    // Accept valid YAML that the parser refuses by default: `.inf` and `.nan`, `!!binary` values
+    // Accept valid YAML that the parser rejects by default: `.inf` and `.nan`, `!!binary` values
     // that are not UTF-8, and many aliases of one anchor.
     let options = serde_saphyr::options! {
         non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough,
@@ -153,7 +153,7 @@ fn check_json(text: &str) -> Result<(), Mistake> {
     Err(Mistake::at(text, offset, &without_position(&error)))
 }
 
-/// Checks the syntax of Java properties. `java.util.Properties` refuses only `\u` without four
+/// Checks the syntax of Java properties. `java.util.Properties` rejects only `\u` without four
 /// hexadecimal digits.
 fn check_properties(text: &str) -> Result<(), Mistake> {
     for (offset, line) in lines_with_offsets(text) {

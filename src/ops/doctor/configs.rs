@@ -40,7 +40,7 @@ fn report_removed_config(language: Language, former: &FormerConfig) -> Finding {
     } = config;
     let revision = former.config.revision;
     let command = format!(
-        "roster config restore {id} --group {group} --namespace {namespace} --revision {revision}"
+        "roster config rollback {id} --group {group} --namespace {namespace} --revision {revision}"
     );
     let advice = phrase!(language, "restore-removed-config", command);
     Finding::warning(FindingKind::RemovedConfigInUse, problem, advice)

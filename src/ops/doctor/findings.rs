@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
 
-use roster_auth::Refusal;
+use roster_auth::Rejection;
 use roster_bridge::task::{BridgeReport, Direction};
 use roster_cluster::raft::{GroupProblem, MemberStatus, Status};
 use roster_engine::{
@@ -35,7 +35,7 @@ use crate::{
 
 /// A certificate should be renewed when it expires within this time.
 const EXPIRES_SOON: Duration = Duration::from_secs(14 * 24 * 60 * 60);
-/// Older refusals and changes say little about today's clients.
+/// Older rejections and changes say little about today's clients.
 pub(super) const RECENT_MILLIS: Millis = 3_600_000;
 /// A limit is reported from this percentage on.
 const NEARLY_FULL_PERCENT: u64 = 80;
@@ -93,7 +93,7 @@ impl Finding {
     pub(super) fn rank(&self) -> (bool, usize) {
         let before_raft = [
             FindingKind::Certificate,
-            FindingKind::HandshakeRefused,
+            FindingKind::HandshakeRejected,
             FindingKind::AuthDiffers,
         ];
         let after_raft = [
@@ -131,12 +131,12 @@ fn limit_each_kind(language: Language, findings: Vec<Finding>) -> Vec<Finding> {
 }
 
 /// The finding that the handshake with the member at `address` failed, with `why` as given. The
-/// advice is always the same, and covers the usual causes: a foreign CA, a refused certificate,
+/// advice is always the same, and covers the usual causes: a foreign CA, a rejected certificate,
 /// another secret or cluster name.
 fn report_failed_handshake(language: Language, address: &str, why: &str) -> Finding {
     let advice = phrase!(language, "check-peer-compatibility");
     Finding::serious(
-        FindingKind::HandshakeRefused,
+        FindingKind::HandshakeRejected,
         format!("{address} {why}"),
         advice,
     )
@@ -162,8 +162,8 @@ fn report_group_problem(language: Language, problem: &GroupProblem, group: &Stat
     )
 }
 
-/// Reports renewed certificate files that the node has refused. `users` is `clients` or `nodes`.
-fn report_refused_renewal(language: Language, users: &str, why: &str) -> Finding {
+/// Reports renewed certificate files that the node has rejected. `users` is `clients` or `nodes`.
+fn report_rejected_renewal(language: Language, users: &str, why: &str) -> Finding {
     let problem = phrase!(language, "certificate-rejected", users, why);
     let advice = phrase!(language, "fix-certificate-files");
     Finding::warning(FindingKind::Certificate, problem, advice)
@@ -452,7 +452,7 @@ fn explain_command(service: &ServiceKey, address: &str) -> String {
     quoted.join(" ")
 }
 
-/// Reports the services whose instances are all uncallable, and the subscribed services that lost
+/// Reports the services whose instances are all unavailable, and the subscribed services that lost
 /// all instances.
 fn check_failing_services(language: Language, search: &SearchIndex, views: &Views) -> Vec<Finding> {
     let query = SearchQuery {
@@ -498,7 +498,7 @@ fn report_failing(language: Language, service: &ServiceKey, count: usize) -> Fin
 
     let command = explain_command(service, "");
     let advice = phrase!(language, "run-explain", command);
-    Finding::serious(FindingKind::NoneCallable, problem, advice)
+    Finding::serious(FindingKind::NoneAvailable, problem, advice)
 }
 
 /// Reports the services whose lists Java clients cannot keep on disk.
@@ -666,23 +666,23 @@ fn report_flapping(
     Finding::warning(FindingKind::Flapping, problem, advice)
 }
 
-/// Reports requests that were refused for lack of authorization within the last hour. `None` for
-/// older refusals, and for those of a click or a command, because a person has seen that error
+/// Reports requests that were rejected for lack of authorization within the last hour. `None` for
+/// older rejections, and for those of a click or a command, because a person has seen that error
 /// already.
-fn check_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<Finding> {
-    let is_recent = now.saturating_sub(refusal.last) < RECENT_MILLIS;
-    if refusal.is_interactive || !is_recent {
+fn check_rejection(language: Language, now: Millis, rejection: &Rejection) -> Option<Finding> {
+    let is_recent = now.saturating_sub(rejection.last) < RECENT_MILLIS;
+    if rejection.is_interactive || !is_recent {
         return None;
     }
 
-    let Refusal {
+    let Rejection {
         why,
         target,
         from,
         count,
         ..
-    } = refusal;
-    let operation = refusal.operation.name();
+    } = rejection;
+    let operation = rejection.operation.name();
     let problem = phrase!(
         language,
         "requests-denied",
@@ -693,7 +693,7 @@ fn check_refusal(language: Language, now: Millis, refusal: &Refusal) -> Option<F
         why
     );
     let advice = phrase!(language, "fix-client-credentials");
-    Some(Finding::warning(FindingKind::Refused, problem, advice))
+    Some(Finding::warning(FindingKind::Rejected, problem, advice))
 }
 
 /// Reports a certificate that has expired or will within [`EXPIRES_SOON`]. Both times count
@@ -833,7 +833,7 @@ impl Ops {
         findings.extend(self.check_expired_tokens(language));
         findings.extend(self.check_old_passwords(language).await);
         findings.extend(self.check_lost_access(language).await);
-        findings.extend(self.check_refusals(language));
+        findings.extend(self.check_rejections(language));
         findings.extend(self.check_certificates(language));
         findings.extend(self.check_audiences(language));
 
@@ -983,7 +983,8 @@ impl Ops {
         findings.into_iter().take(SOUGHT_PER_KIND).collect()
     }
 
-    /// Checks for clients that would be refused after a reconnect, because their token has expired.
+    /// Checks for clients that would be rejected after a reconnect, because their token has
+    /// expired.
     fn check_expired_tokens(&self, language: Language) -> Vec<Finding> {
         // A program may have many connections. The set reports it once.
         let mut findings = BTreeSet::new();
@@ -1000,13 +1001,13 @@ impl Ops {
         findings.into_iter().take(SOUGHT_PER_KIND).collect()
     }
 
-    /// Checks for programs whose requests were refused lately.
-    fn check_refusals(&self, language: Language) -> Vec<Finding> {
+    /// Checks for programs whose requests were rejected lately.
+    fn check_rejections(&self, language: Language) -> Vec<Finding> {
         let now = self.connections.runtime().clock().now().wall;
         self.authorizer
-            .refusals()
+            .rejections()
             .iter()
-            .filter_map(|refusal| check_refusal(language, now, refusal))
+            .filter_map(|rejection| check_rejection(language, now, rejection))
             .take(SOUGHT_PER_KIND)
             .collect()
     }
@@ -1014,8 +1015,8 @@ impl Ops {
     /// Checks that renewed certificates were accepted, and that none is about to expire.
     fn check_certificates(&self, language: Language) -> Vec<Finding> {
         let mut findings = Vec::new();
-        for (users, why) in self.refused_certificates.lock().iter() {
-            findings.push(report_refused_renewal(language, users, why));
+        for (users, why) in self.rejected_certificates.lock().iter() {
+            findings.push(report_rejected_renewal(language, users, why));
         }
 
         let now = Duration::from_millis(self.connections.runtime().clock().now().wall);
@@ -1089,7 +1090,7 @@ mod tests {
         assert_eq!(problem(799, 1_000), None);
         assert_eq!(
             problem(800, 1_000).expect("nearly full"),
-            "the persistent data of namespace shop takes 80 % of the 1000 bytes that it may have"
+            "the persistent data of namespace shop uses 80 % of its quota of 1000 bytes"
         );
         assert!(problem(800, 0).is_some());
     }

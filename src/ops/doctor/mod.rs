@@ -205,7 +205,7 @@ async fn check_encryption(language: Language, ops: &Arc<Ops>) -> Vec<Finding> {
     findings
 }
 
-/// Reports each blocker that would make a next step of the migration from Nacos refuse.
+/// Reports each blocker that would make a next step of the migration from Nacos reject.
 async fn check_migration_blockers(language: Language, ops: &Ops) -> Vec<Finding> {
     let origins = ops.origin_statuses(StatusDepth::Blockers).await;
     let Some(migration) = origins.iter().find(|origin| origin.name == Origin::NACOS) else {

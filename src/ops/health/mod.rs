@@ -87,10 +87,10 @@ impl Ops {
             let health = assess(&nodes, self.voter_sets(&cluster));
             let has_quorum = has_quorum_without(&nodes, &health, &cluster.address);
             let reply = runtime.handle(Input::QuorumWithoutThisNode(has_quorum));
-            debug_assert!(reply.is_ok(), "the node never refuses this fact");
+            debug_assert!(reply.is_ok(), "the node never rejects this fact");
 
             let reply = runtime.handle(Input::Health(self.own_report()));
-            debug_assert!(reply.is_ok(), "the node never refuses `Input::Health`");
+            debug_assert!(reply.is_ok(), "the node never rejects `Input::Health`");
 
             // A single node sends no heartbeats, so it needs no timer.
             let has_peers = !cluster.peers.is_empty();

@@ -10,7 +10,7 @@ use super::assess::{is_quorum, spare_voters};
 #[derive(Debug, PartialEq, Eq, Error)]
 pub enum StopBlocker {
     /// The address is not that of a member.
-    #[error("it is not a member; `roster cluster status` shows the addresses")]
+    #[error("it is not a member; `roster status` shows the addresses")]
     NotAMember,
     /// Even if all other voters are healthy, they are no quorum.
     #[error("a cluster with fewer than three voters has no quorum without it")]

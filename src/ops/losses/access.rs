@@ -18,7 +18,7 @@ pub(crate) struct AccessLosses {
     pub(crate) services: usize,
     /// One of these services: the first by name of those that are hit hardest.
     pub(crate) example: Arc<ServiceKey>,
-    /// Whether one of the services has no callable instance left.
+    /// Whether one of the services has no available instance left.
     pub(crate) has_outage: bool,
 }
 

@@ -146,7 +146,7 @@ impl ServiceLoss {
 struct IncidentSeverity {
     /// False for a deregistration that hurts nobody.
     is_harmful: bool,
-    /// The number of subscribed services without a callable instance.
+    /// The number of subscribed services without an available instance.
     outages: usize,
     has_subscribers: bool,
     /// The sum of the lost fractions of all services, in thousandths.

@@ -25,13 +25,13 @@ const MAX_NAMES: usize = 200;
 /// What a service has lost, and how.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, VariantArray)]
 enum Damage {
-    /// No callable instance is left, and one departed unexpectedly.
+    /// No available instance is left, and one departed unexpectedly.
     AllFailed,
     /// All instances departed on purpose.
     AllStopped,
     /// Healthy instances are left, but each is disabled, drained or without weight.
     AllDisabled,
-    /// Callable instances are left. Such a loss is always unexpected.
+    /// Available instances are left. Such a loss is always unexpected.
     SomeFailed,
 }
 
@@ -104,15 +104,15 @@ impl LossSeries {
         // The order of the names is the same in each sample, so that no alert changes its labels
         // without a reason.
         losses.sort_unstable();
-        let mut turns_taken = BTreeMap::<_, usize>::new();
+        let mut ranks = BTreeMap::<_, usize>::new();
         let mut ranked = Vec::new();
         for (service, kind) in losses {
             let is_minor = !kind.is_critical();
-            let turn = turns_taken
+            let rank = ranks
                 .entry((is_minor, service.namespace.clone()))
                 .or_default();
-            *turn += 1;
-            ranked.push(((is_minor, *turn), service, kind));
+            *rank += 1;
+            ranked.push(((is_minor, *rank), service, kind));
         }
         ranked.sort_by_key(|(rank, ..)| *rank);
 

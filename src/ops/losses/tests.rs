@@ -12,7 +12,7 @@ use super::*;
 const KILLED: Cause = Cause::Closed(CloseReason::TransportBroke);
 const DISABLED: (bool, f64) = (false, 1.0);
 const WEIGHTLESS: (bool, f64) = (true, 0.0);
-const CALLABLE: (bool, f64) = (true, 1.0);
+const AVAILABLE: (bool, f64) = (true, 1.0);
 const MINUTE: Millis = 60_000;
 const DAY: Millis = 24 * MISSING_MILLIS;
 
@@ -484,7 +484,7 @@ fn slow_large_outages_keep_their_numbers_and_displace_no_other() {
 }
 
 #[test]
-fn only_the_withdrawal_of_the_last_callable_instance_is_a_loss() {
+fn only_the_withdrawal_of_the_last_available_instance_is_a_loss() {
     for withdrawn in [DISABLED, WEIGHTLESS] {
         let mut fleet = Fleet::of(&["orders"], &[1, 2]);
         fleet.change("orders", 1, withdrawn);
@@ -497,7 +497,7 @@ fn only_the_withdrawal_of_the_last_callable_instance_is_a_loss() {
         assert!(loss.is_outage && loss.is_orderly, "{loss:?}");
         assert_eq!(loss.wall, began);
 
-        fleet.change("orders", 1, CALLABLE);
+        fleet.change("orders", 1, AVAILABLE);
         assert_eq!(fleet.wait(0), [], "{withdrawn:?}");
     }
 }

@@ -72,9 +72,9 @@ pub struct Loss {
     pub lost: usize,
     /// The number of healthy instances that are left.
     pub left: usize,
-    /// Whether no callable instance is left. Healthy instances may be drained or disabled.
+    /// Whether no available instance is left. Healthy instances may be drained or disabled.
     pub is_outage: bool,
-    /// When the last of the missing instances departed, or the last callable one was withdrawn.
+    /// When the last of the missing instances departed, or the last available one was withdrawn.
     pub(crate) at: Millis,
     /// The same by the wall clock.
     pub(super) wall: Millis,
@@ -87,7 +87,7 @@ pub struct Loss {
     pub(super) former_callers: usize,
 }
 
-/// Since when a service has healthy instances, but no callable one.
+/// Since when a service has healthy instances, but no available one.
 #[derive(Debug)]
 struct Withdrawal {
     at: Millis,
@@ -127,7 +127,7 @@ struct TrackedService {
     /// The number of healthy instances before the departures.
     expected: usize,
     /// Whether clients call one of the healthy instances.
-    is_callable: bool,
+    is_available: bool,
     missing: Vec<Departure>,
     /// The number of further lost instances, whose departures were dropped to save memory.
     dropped_losses: usize,
@@ -244,7 +244,7 @@ struct EvictionRank {
     importance: LossImportance,
     /// The place of the service among the equally important ones of its namespace. So the
     /// namespaces take turns, and one cannot displace the others.
-    turn: usize,
+    rank: usize,
 }
 
 impl Departure {
@@ -364,7 +364,7 @@ impl TrackedService {
     /// out whether an outage has begun. During an outage the number does not fall, because the
     /// callers may have died with the instances, or of their loss.
     fn note_callers(&mut self, recent_callers: usize) {
-        if self.is_callable {
+        if self.is_available {
             self.former_callers = recent_callers;
         } else {
             self.former_callers = self.former_callers.max(recent_callers);
@@ -382,8 +382,8 @@ impl TrackedService {
             }
         }
         self.healthy = healthy.len();
-        self.is_callable =
-            view.is_some_and(|view| view.visible().any(|(_, instance)| instance.is_callable()));
+        self.is_available =
+            view.is_some_and(|view| view.visible().any(|(_, instance)| instance.is_available()));
         self.judge_withdrawal(&healthy);
         self.withdrawn = HashSet::new();
 
@@ -413,7 +413,7 @@ impl TrackedService {
     /// with a departure, if it leaves only withdrawn instances.
     fn judge_withdrawal(&mut self, healthy: &HealthyInstances<'_>) {
         match healthy.values().next() {
-            Some((instance, _)) if !self.is_callable => {
+            Some((instance, _)) if !self.is_available => {
                 self.withdrawal.get_or_insert_with(|| Withdrawal {
                     at: self.last_departure,
                     wall: self.last_departure_wall,
@@ -612,7 +612,7 @@ impl TrackedService {
             service: service.clone(),
             lost,
             left: self.healthy,
-            is_outage: !self.is_callable,
+            is_outage: !self.is_available,
             at,
             wall,
             is_expired,
@@ -773,24 +773,24 @@ impl LossTracker {
         mut services: Vec<(Arc<ServiceKey>, TrackedService)>,
         views: &Views,
     ) -> Vec<(EvictionRank, Arc<ServiceKey>, TrackedService)> {
-        // Within a namespace, the service with the newest departure gets the first turn.
+        // Within a namespace, the service with the newest departure gets the first rank.
         services.sort_unstable_by_key(|(_, tracked)| Reverse(tracked.last_departure));
 
-        let mut turns_taken = HashMap::<_, usize>::new();
+        let mut ranks = HashMap::<_, usize>::new();
         let mut ranked = Vec::new();
         for (key, tracked) in services {
             let importance = match tracked.loss(&key, self.now) {
                 Some(loss) => LossImportance::of(&loss, views),
                 None => LossImportance::NoLoss,
             };
-            let turn = turns_taken
+            let rank = ranks
                 .entry((importance, key.namespace.clone()))
                 .or_default();
-            *turn += 1;
+            *rank += 1;
 
             let rank = EvictionRank {
                 importance,
-                turn: *turn,
+                rank: *rank,
             };
             ranked.push((rank, key, tracked));
         }

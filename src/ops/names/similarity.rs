@@ -1,6 +1,6 @@
 //! Compares a name that somebody has typed with the names that exist.
 //!
-//! A suggestion only decorates an error, so [`nearest`] is generous. [`is_typo`] refuses a new
+//! A suggestion only decorates an error, so [`nearest`] is generous. [`is_typo`] rejects a new
 //! name, so it leaves alone what people choose on purpose, such as `shard-1` and `shard-2`.
 
 use roster_model::{ConfigFormat, DEFAULT_GROUP, DEFAULT_NAMESPACE};

@@ -188,11 +188,11 @@ impl Ops {
         typed: WatchedName,
         search: impl FnOnce(NameParts<'_>, &[WatchedName]) -> Option<String> + Send + 'static,
     ) -> Option<String> {
-        let turn = self.name_queue.turn(principal.quota_key()).await;
+        let permit = self.name_queue.acquire(principal.quota_key()).await;
         let ops = self.clone();
         let principal = principal.clone();
         let job = run_blocking(move || {
-            let _turn = turn;
+            let _permit = permit;
             let (operation, mut candidates) = match &typed {
                 WatchedName::Service(key) => {
                     (OperationId::GetService, ops.service_candidates(key)?)

@@ -148,7 +148,7 @@ impl Ops {
             .collect();
 
         if service.is_polled(self.connections.runtime().clock().tick()) {
-            readers.push("a program that polls over HTTP, gRPC or DNS".to_owned());
+            readers.push("a client that polls over HTTP, gRPC or DNS".to_owned());
         }
         readers
     }

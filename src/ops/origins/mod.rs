@@ -529,7 +529,7 @@ impl Ops {
     }
 
     /// Checks the origin anew, and fails if it has a blocker that `applies` selects and that is not
-    /// waived. `change` names the refused action in the error. [`Waiver::All`] skips the check.
+    /// waived. `change` names the rejected action in the error. [`Waiver::All`] skips the check.
     fn ensure_not_blocked<'a>(
         &'a self,
         origin: Origin,

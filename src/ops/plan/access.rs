@@ -63,7 +63,8 @@ impl From<User> for Passwords {
 }
 
 impl Passwords {
-    /// Says whether the password is another one in `newer`, and how the ends of the old ones differ.
+    /// Says whether the password is another one in `newer`, and how the ends of the old ones
+    /// differ.
     pub(super) fn changed_fields(&self, newer: &Self) -> Vec<FieldChange> {
         let mut changes = Vec::new();
         if self.current != newer.current {
@@ -159,8 +160,8 @@ pub(super) fn warnings(language: Language, impact: &AccessImpact) -> Vec<(&'stat
     let count = impact.http_clients.count;
     if count > 0 {
         let names = impact.http_clients.applications.join(", ");
-        let message = phrase!(language, "plan-refuses-http", count, names);
-        warnings.push(("refuses-http-clients", message));
+        let message = phrase!(language, "plan-rejects-http", count, names);
+        warnings.push(("rejects-http-clients", message));
     }
     warnings
 }

@@ -31,16 +31,16 @@ const AT_ONCE: usize = 16;
 const MAX_APPLICATIONS: usize = 8;
 
 /// The instances of a service that clients can call.
-pub(super) struct CallableInstances {
+pub(super) struct AvailableInstances {
     count: usize,
     /// Whether one of them is healthy and not suspected.
     has_working: bool,
     clusters: BTreeSet<CompactString>,
 }
 
-impl CallableInstances {
+impl AvailableInstances {
     pub(super) fn of(view: &ServiceView) -> Self {
-        let instances = view.callable();
+        let instances = view.available();
         Self {
             count: instances.len(),
             has_working: view.has_working_instance(),
@@ -165,7 +165,7 @@ impl Ops {
             assessment.add_user_clients(access_changes).await?;
 
             for (key, before) in &planner.services {
-                let after = CallableInstances::of(&planner.run.service(key));
+                let after = AvailableInstances::of(&planner.run.service(key));
                 assessment.add_service(key, before, &after).await?;
             }
             if planner.has_incomplete_revert {
@@ -289,8 +289,8 @@ impl Assessment<'_> {
     async fn add_service(
         &mut self,
         service: &ServiceKey,
-        before: &CallableInstances,
-        after: &CallableInstances,
+        before: &AvailableInstances,
+        after: &AvailableInstances,
     ) -> Result<(), OpsError> {
         let mut status = None;
         if self.plan.services.len() < MAX_COUNTED && self.plan.unresponsive_nodes.is_empty() {
@@ -330,19 +330,19 @@ impl Assessment<'_> {
         });
         self.plan.services.push(ServiceImpact {
             service: service.into(),
-            callable_before: before.count,
-            callable_after: after.count,
+            available_before: before.count,
+            available_after: after.count,
             affected_subscribers: subscribers,
         });
         Ok(())
     }
 
-    /// Warns if a subscriber asks only for clusters that lose their last callable instance.
+    /// Warns if a subscriber asks only for clusters that lose their last available instance.
     fn check_clusters(
         &mut self,
         service: &ServiceKey,
-        before: &CallableInstances,
-        after: &CallableInstances,
+        before: &AvailableInstances,
+        after: &AvailableInstances,
         status: &PushStatus,
     ) {
         let listed = &status.listed;

@@ -28,7 +28,7 @@ use roster_schema::{
 };
 
 use self::{
-    impact::{CallableInstances, ContentChange, ContentChanges},
+    impact::{AvailableInstances, ContentChange, ContentChanges},
     subject::Subject,
 };
 use crate::{
@@ -91,7 +91,7 @@ impl From<Write> for Change {
     }
 }
 
-/// Whether a plan may show this target. Even a refusal could confirm a guess of its content.
+/// Whether a plan may show this target. Even a rejection could confirm a guess of its content.
 pub fn may_see(principal: &Principal, target: &AccessTarget) -> bool {
     match target {
         AccessTarget::Configs(_) => principal.filter(OperationId::GetConfig, target).is_some(),
@@ -106,7 +106,7 @@ pub struct Planner {
     run: DryRun,
     steps: Vec<StepPlan>,
     /// The services that the steps concern, as they were at first.
-    services: BTreeMap<ServiceKey, CallableInstances>,
+    services: BTreeMap<ServiceKey, AvailableInstances>,
     contents: ContentChanges,
     /// The users, roles, permissions, revocations and token keys that the steps change.
     access_keys: BTreeSet<CommittedKey>,
@@ -152,12 +152,12 @@ impl Ops {
 }
 
 impl Planner {
-    /// Adds a step that is refused before its first write.
-    pub fn add_refused(&mut self, refusal: ErrorResponse) {
+    /// Adds a step that is rejected before its first write.
+    pub fn add_rejected(&mut self, rejection: ErrorResponse) {
         self.steps.push(StepPlan {
             // If the request became valid meanwhile, nobody has seen what it does.
-            fingerprint: Some("refused".into()),
-            refusal: Some(refusal),
+            fingerprint: Some("rejected".into()),
+            rejection: Some(rejection),
             ..StepPlan::default()
         });
     }
@@ -198,13 +198,15 @@ impl Planner {
             self.record(&mut step, subjects, |run| match run.propose(command) {
                 Ok(false) if is_instance => Some(NO_INSTANCES.to_owned()),
                 Ok(_) => None,
-                Err(refusal) => Some(refusal.to_string()),
+                Err(rejection) => Some(rejection.to_string()),
             });
         }
         if let Some(write) = change.ephemeral {
             let subject = Subject::Registration(write.service.clone(), write.client.clone());
             self.record(&mut step, vec![subject], |run| {
-                run.write(write).err().map(|refusal| refusal.to_string())
+                run.write(write)
+                    .err()
+                    .map(|rejection| rejection.to_string())
             });
         }
         for config in &change.skipped {
@@ -241,7 +243,7 @@ impl Planner {
     }
 
     /// Makes each write of a config a compare-and-set on the content that the copy has now. Raft
-    /// then refuses the write if somebody else is faster.
+    /// then rejects the write if somebody else is faster.
     pub fn add_preconditions(&self, proposals: &mut [Proposal]) {
         for proposal in proposals {
             let (stored, expected) = match proposal {
@@ -275,7 +277,7 @@ impl Planner {
             .all(|target| may_see(&self.principal, &target))
     }
 
-    /// Runs `write`, which returns its refusal, and adds what it did to each subject to `step`.
+    /// Runs `write`, which returns its rejection, and adds what it did to each subject to `step`.
     fn record(
         &mut self,
         step: &mut OpenStep,
@@ -288,8 +290,8 @@ impl Planner {
             if let Some(service) = subject.service()
                 && self.run.load(service)
             {
-                let callable = CallableInstances::of(&self.run.service(service));
-                self.services.insert(service.clone(), callable);
+                let available = AvailableInstances::of(&self.run.service(service));
+                self.services.insert(service.clone(), available);
             }
             if let Subject::Config(key, gray) = subject {
                 is_repeated |= !self.written.insert((key.clone(), gray.clone()));
@@ -298,7 +300,7 @@ impl Planner {
         }
 
         let configs_before = self.run.configs().clone();
-        let refusal = if is_repeated {
+        let rejection = if is_repeated {
             Some("an earlier step of this plan writes the same config".to_owned())
         } else {
             write(&mut self.run)
@@ -320,8 +322,10 @@ impl Planner {
             before.hash(&mut step.fingerprint);
             after.hash(&mut step.fingerprint);
 
-            // A revert that only restores the record of the last apply has listed the config already.
-            if action == PlanAction::Keep && refusal.is_none() && step.unreverted.contains(&name) {
+            // A revert that only restores the record of the last apply has listed the config
+            // already.
+            if action == PlanAction::Keep && rejection.is_none() && step.unreverted.contains(&name)
+            {
                 continue;
             }
 
@@ -329,7 +333,7 @@ impl Planner {
                 kind,
                 name,
                 action,
-                refusal_message: refusal.clone(),
+                rejection_message: rejection.clone(),
                 ..PlannedChange::default()
             };
             if action != PlanAction::Remove {

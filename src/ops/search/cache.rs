@@ -72,9 +72,9 @@ impl Ops {
             .expect("the type that `run` returns"))
     }
 
-    /// Waits for the caller's turn, updates or builds the index, and runs the search on a blocking
-    /// thread. Restarts the timer that drops an unused index. This is the non-generic part of
-    /// [`Ops::with_index`].
+    /// Waits for the caller's permit, updates or builds the index, and runs the search on a
+    /// blocking thread. Restarts the timer that drops an unused index. This is the non-generic part
+    /// of [`Ops::with_index`].
     fn run_search<'a>(
         self: &'a Arc<Self>,
         principal: &'a Principal,
@@ -82,13 +82,14 @@ impl Ops {
         run: ErasedSearch,
     ) -> BoxFuture<'a, Result<Box<dyn Any + Send>, OpsError>> {
         Box::pin(async move {
-            let turn = self.search.queue.turn(principal.quota_key()).await;
+            let permit = self.search.queue.acquire(principal.quota_key()).await;
             let mut index = self.search.take_index(needs_terms);
 
             let ops = self.clone();
             let task = run_blocking(move || {
-                // The turn lasts as long as the work, even if nobody waits for the result any more.
-                let _turn = turn;
+                // The permit lasts as long as the work, even if nobody waits for the result any
+                // more.
+                let _permit = permit;
                 let views = ops.unfiltered_views()?;
                 // Catch up with the changes and the losses of instances since the last search.
                 index.follow(views);

@@ -101,7 +101,7 @@ impl IndexEntry {
 #[derive(Debug, Default)]
 struct IndexedInstance {
     healthy: bool,
-    callable: bool,
+    available: bool,
     terms: Box<[Arc<str>]>,
 }
 
@@ -110,7 +110,7 @@ struct IndexedInstance {
 struct IndexedService {
     instances: BTreeMap<Address, IndexedInstance>,
     healthy: usize,
-    callable: usize,
+    available: usize,
     /// All terms, and how often the service has each of them.
     terms: BTreeMap<Arc<str>, u32>,
 }
@@ -264,23 +264,23 @@ impl TermIndex {
 
         // Put in the new instance.
         let healthy = instance.is_some_and(|instance| instance.healthy);
-        let callable = instance.is_some_and(Instance::is_callable);
+        let available = instance.is_some_and(Instance::is_available);
         let indexed = self.services.get_mut(service).expect("added above");
         if instance.is_some() {
             let new = IndexedInstance {
                 healthy,
-                callable,
+                available,
                 terms,
             };
             indexed.instances.insert(address, new);
         }
         recount(&mut indexed.healthy, old.healthy, healthy);
-        recount(&mut indexed.callable, old.callable, callable);
+        recount(&mut indexed.available, old.available, available);
 
         // Classify the service anew.
         let was_failing = self.failing.contains(service);
         let is_empty = indexed.instances.is_empty();
-        let is_failing = indexed.callable == 0 && !is_empty;
+        let is_failing = indexed.available == 0 && !is_empty;
         let is_unhealthy = indexed.healthy < indexed.instances.len();
         set_membership(&mut self.failing, service, is_failing);
         set_membership(&mut self.empty, service, is_empty);
@@ -461,7 +461,7 @@ impl TermIndex {
             service: entry.service.clone(),
             instances: indexed.map_or(0, |indexed| indexed.instances.len()),
             healthy: indexed.map_or(0, |indexed| indexed.healthy),
-            callable: indexed.map_or(0, |indexed| indexed.callable),
+            available: indexed.map_or(0, |indexed| indexed.available),
             matching: Some(&entry.term)
                 .filter(|term| !term.is_empty())
                 .map(|term| term.to_string()),

@@ -62,7 +62,7 @@ pub struct SearchHit {
     /// How many of them are healthy.
     pub healthy: usize,
     /// How many of them clients call: they are healthy and enabled, and have a weight.
-    pub callable: usize,
+    pub available: usize,
     /// Whether lists show it. If not, it has vanished, and only the flight recorder knows it.
     pub is_listed: bool,
     /// Whether clients call none of its instances, or it lost all of them.

@@ -96,7 +96,7 @@ fn expected(views: &Views, query: &SearchQuery) -> BTreeSet<Arc<ServiceKey>> {
                 .iter()
                 .any(|text| text.starts_with(&word.to_lowercase()))
         };
-        let fails = !instances.is_empty() && !instances.iter().any(Instance::is_callable);
+        let fails = !instances.is_empty() && !instances.iter().any(Instance::is_available);
         view.listed
             && query.text.split_whitespace().all(has)
             && (fails || !query.failing)
@@ -190,7 +190,7 @@ fn the_totals_are_the_sums_of_all_services() {
     let sum = |count: fn(&SearchHit) -> usize| hits.iter().map(count).sum::<usize>();
     let failing = hits
         .iter()
-        .filter(|hit| hit.instances > 0 && hit.callable == 0);
+        .filter(|hit| hit.instances > 0 && hit.available == 0);
 
     let totals = search.totals(&|_| true);
     assert_eq!(totals.service_count, hits.len());

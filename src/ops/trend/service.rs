@@ -233,7 +233,7 @@ impl Ops {
         language: Language,
     ) -> Result<ServiceTrend, OpsError> {
         let runtime = self.connections.runtime();
-        let _turn = self.scan_queue.turn(principal.quota_key()).await;
+        let _permit = self.scan_queue.acquire(principal.quota_key()).await;
         let view = self.service(service)?.map(|(_, view)| view);
         let hybrid_now = runtime.time();
         let now = runtime.clock().now().wall;

@@ -52,7 +52,7 @@ const SHORT_DELAY: Duration = Duration::from_millis(10);
 /// The wait of [`TrafficClass::Bulk`] counts only up to this limit in the queue delay that is
 /// reported to the engine.
 const BULK_DELAY_LIMIT: Duration = Duration::from_secs(1);
-/// The [`TurnRequest::penalty`] of a new handshake. It is halved before each turn.
+/// The [`SliceRequest::penalty`] of a new handshake. It is halved before each time slice.
 const INITIAL_HANDSHAKE_PENALTY: Duration = Duration::from_millis(20);
 
 /// A kind of work. Each class has its own share of the time, and may use what the others leave.
@@ -70,8 +70,8 @@ pub enum TrafficClass {
     Handshake,
 }
 
-/// What decides how soon a job gets its turn.
-pub struct TurnRequest {
+/// What decides how soon a job gets its time slice.
+pub struct SliceRequest {
     /// The kind of work.
     pub class: TrafficClass,
     /// Who is charged.
@@ -80,7 +80,7 @@ pub struct TurnRequest {
     pub penalty: Duration,
 }
 
-/// Work for one caller, which a saturated node does in turns.
+/// Work for one caller, which a saturated node does in time slices.
 pub trait Job {
     /// The result of the work.
     type Output;
@@ -88,22 +88,23 @@ pub trait Job {
     /// Makes progress, like [`Future::poll`].
     fn poll(&mut self, context: &mut Context<'_>) -> Poll<Self::Output>;
 
-    /// Called when the job begins to wait for a turn. The result decides its place in the queue.
-    fn enqueue(&mut self) -> TurnRequest;
+    /// Called when the job begins to wait for a time slice. The result decides its place in the
+    /// queue.
+    fn enqueue(&mut self) -> SliceRequest;
 
     /// Called when the job has got its permit, before it is polled.
-    fn begin_turn(&mut self, _class: TrafficClass) {}
+    fn begin_slice(&mut self, _class: TrafficClass) {}
 
-    /// Called after the turn, with the CPU time that the turn took.
-    fn end_turn(&mut self, _cost: Duration) {}
+    /// Called after the time slice, with the CPU time that the time slice took.
+    fn end_slice(&mut self, _cost: Duration) {}
 }
 
 /// Makes a [`Job`] of a future that accepts connections or does a TLS handshake.
 struct HandshakeJob<'a, F> {
     quota_key: QuotaKey,
     work: Pin<&'a mut F>,
-    /// Shrinks with each turn. Otherwise all handshakes of a burst would begin before one ends, and
-    /// all would time out.
+    /// Shrinks with each time slice. Otherwise all handshakes of a burst would begin before one
+    /// ends, and all would time out.
     penalty: Duration,
 }
 
@@ -114,9 +115,9 @@ impl<F: Future> Job for HandshakeJob<'_, F> {
         self.work.as_mut().poll(context)
     }
 
-    fn enqueue(&mut self) -> TurnRequest {
+    fn enqueue(&mut self) -> SliceRequest {
         self.penalty /= 2;
-        TurnRequest {
+        SliceRequest {
             class: TrafficClass::Handshake,
             quota_key: self.quota_key.clone(),
             penalty: self.penalty,
@@ -172,8 +173,8 @@ impl Admission {
         self.is_saturated.load(Relaxed)
     }
 
-    /// Reports how long callers wait for a turn, and which quota keys use the most CPU time. `None`
-    /// unless callers have been waiting noticeably for several seconds.
+    /// Reports how long callers wait for a time slice, and which quota keys use the most CPU time.
+    /// `None` unless callers have been waiting noticeably for several seconds.
     pub fn overload(&self) -> Option<OverloadReport> {
         self.scheduler.overload()
     }
@@ -193,7 +194,7 @@ impl Admission {
                 return output;
             }
             // Boxed, so that a connection needs this memory only while the node is saturated.
-            if let Some(output) = Box::pin(self.run_in_turns(job)).await {
+            if let Some(output) = Box::pin(self.run_in_slices(job)).await {
                 return output;
             }
         }
@@ -210,15 +211,15 @@ impl Admission {
         .await
     }
 
-    /// Charges CPU time that `quota_key` has used outside a turn, so that its next turns come
-    /// later.
+    /// Charges CPU time that `quota_key` has used outside a time slice, so that its next time
+    /// slices come later.
     pub fn charge(&self, class: TrafficClass, quota_key: &QuotaKey, cost: Duration) {
         self.scheduler.charge(class, quota_key, cost);
     }
 
     /// Polls a job once for each permit, and charges the CPU time to its quota key. Returns `None`
     /// if the saturation ends before the job does.
-    async fn run_in_turns<J: Job>(&self, job: &mut J) -> Option<J::Output> {
+    async fn run_in_slices<J: Job>(&self, job: &mut J) -> Option<J::Output> {
         // The job gets a waker of its own, so that a wake-up makes it queue instead of run.
         let woken = Arc::new(JobWaker::default());
         let waker = Waker::from(woken.clone());
@@ -228,10 +229,10 @@ impl Admission {
             let permit = self.scheduler.acquire(request).await;
 
             let before = thread_cpu_time();
-            job.begin_turn(class);
-            let result = Self::poll_in_turn(job, &woken, &waker);
+            job.begin_slice(class);
+            let result = Self::poll_in_slice(job, &woken, &waker);
             let cost = thread_cpu_time().saturating_sub(before);
-            job.end_turn(cost);
+            job.end_slice(cost);
 
             let must_yield = permit.charge(cost);
             if let Poll::Ready(output) = result {
@@ -241,7 +242,7 @@ impl Admission {
                 yield_now().await;
             }
 
-            // The job asks for its next turn only when it has work again.
+            // The job asks for its next time slice only when it has work again.
             drop(permit);
             woken.0.notified().await;
         }
@@ -249,8 +250,9 @@ impl Admission {
     }
 
     /// Polls `job` with `waker`, which notifies `woken`. Polls once more if the job has woken
-    /// itself: a connection does that to send its responses, which must not take another turn.
-    fn poll_in_turn<J: Job>(job: &mut J, woken: &JobWaker, waker: &Waker) -> Poll<J::Output> {
+    /// itself: a connection does that to send its responses, which must not take another time
+    /// slice.
+    fn poll_in_slice<J: Job>(job: &mut J, woken: &JobWaker, waker: &Waker) -> Poll<J::Output> {
         let take_wake_up = || woken.0.notified().now_or_never().is_some();
         let mut context = Context::from_waker(waker);
 
@@ -314,7 +316,7 @@ impl Admission {
     /// new one.
     ///
     /// Workers that are always busy may still keep up, for example with callers that wait for their
-    /// answers. Turns would then help nobody, and they add a quarter to the CPU time of a small
+    /// answers. Slices would then help nobody, and they add a quarter to the CPU time of a small
     /// request.
     fn is_run_queue_slow(&self) -> bool {
         let mut marker = self.marker.lock();
@@ -355,6 +357,6 @@ impl Runtime {
         let small_request_delay = self.admission.scheduler.small_request_delay();
         let heartbeat_delay = small_request_delay.max(BULK_DELAY_LIMIT).min(delay);
         let reply = self.handle(Input::QueueDelay(heartbeat_delay.as_millis() as u64));
-        debug_assert!(reply.is_ok(), "the node never refuses `Input::QueueDelay`");
+        debug_assert!(reply.is_ok(), "the node never rejects `Input::QueueDelay`");
     }
 }

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use strum::EnumCount as _;
 use tokio::{runtime::Handle, sync::oneshot, time::Instant};
 
-use super::{SHORT_DELAY, TrafficClass, TurnRequest, queue::FlowQueue};
+use super::{SHORT_DELAY, SliceRequest, TrafficClass, queue::FlowQueue};
 use crate::QuotaKey;
 
 /// [`TrafficClass::Quiet`] gets so many times the share of each other class.
@@ -23,7 +23,7 @@ const HEAVIEST: usize = 3;
 
 /// Why a node is slow.
 pub struct OverloadReport {
-    /// The longest recent wait for a turn.
+    /// The longest recent wait for a time slice.
     pub delay: Duration,
     /// The quota keys that have used the most CPU time in the last seconds, each with its share
     /// from 0 to 1. The heaviest is first.
@@ -71,11 +71,11 @@ impl Scheduler {
     /// Cancel safe: dropping the future loses no permit.
     pub(super) async fn acquire(
         &self,
-        TurnRequest {
+        SliceRequest {
             class,
             quota_key,
             penalty,
-        }: TurnRequest,
+        }: SliceRequest,
     ) -> WorkerPermit<'_> {
         let granted = self.0.lock().enqueue(class, &quota_key, penalty);
 
@@ -224,9 +224,9 @@ impl SchedulerState {
 }
 
 impl WorkerPermit<'_> {
-    /// Charges the CPU time of a turn to the permit's class and quota key. Returns whether the time
-    /// slice is used up. The holder must then yield before it drops the permit, so that the node's
-    /// own tasks, sockets and timers get time.
+    /// Charges the CPU time of a time slice to the permit's class and quota key. Returns whether
+    /// the time slice is used up. The holder must then yield before it drops the permit, so that
+    /// the node's own tasks, sockets and timers get time.
     pub(super) fn charge(&self, cost: Duration) -> bool {
         let mut state = self.scheduler.0.lock();
         state.charge(self.class, &self.quota_key, cost);
@@ -268,8 +268,8 @@ mod tests {
         QuotaKey::User(name.into())
     }
 
-    fn request(class: TrafficClass, name: &str) -> TurnRequest {
-        TurnRequest {
+    fn request(class: TrafficClass, name: &str) -> SliceRequest {
+        SliceRequest {
             class,
             quota_key: user(name),
             penalty: Duration::ZERO,
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn work_without_a_permit_delays_the_next_turns_of_its_quota_key() {
+    async fn work_without_a_permit_delays_the_next_slices_of_its_quota_key() {
         let scheduler = Scheduler::default();
         let first = scheduler.acquire(request(Bulk, "flood")).await;
         let mut flood = scheduler.acquire(request(Bulk, "flood")).boxed();

@@ -23,8 +23,8 @@ impl Job for FloodJob {
         Poll::Pending
     }
 
-    fn enqueue(&mut self) -> TurnRequest {
-        TurnRequest {
+    fn enqueue(&mut self) -> SliceRequest {
+        SliceRequest {
             class: TrafficClass::Bulk,
             quota_key: QuotaKey::User("flood".into()),
             penalty: Duration::ZERO,
@@ -70,7 +70,7 @@ async fn the_run_queue_is_slow_only_while_the_marker_waits_in_it() {
         assert!(!admission.is_run_queue_slow());
         assert!(
             admission.is_run_queue_slow(),
-            "the marker has had no turn yet"
+            "the marker has had no time slice yet"
         );
         sleep(sample_period).await;
     }

@@ -1,4 +1,5 @@
-//! Reserves memory for long requests and responses, per connection and for all connections together.
+//! Reserves memory for long requests and responses, per connection and for all connections
+//! together.
 //!
 //! A request reserves its memory as its bytes arrive, reserves more before it is parsed or
 //! unpacked, and releases all when it is answered. A response releases its memory when the
@@ -59,7 +60,7 @@ pub enum BudgetError {
 }
 
 impl BudgetError {
-    /// The HTTP status of the refusal.
+    /// The HTTP status of the rejection.
     pub fn status(self) -> StatusCode {
         match self {
             Self::Connection(_) | Self::Node(..) | Self::Backlog => StatusCode::SERVICE_UNAVAILABLE,
@@ -104,7 +105,7 @@ impl Budget {
     }
 
     pub(super) fn reject(&self, ledger: &Ledger, class: MemoryClass) -> BudgetError {
-        ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => "node").increment(1);
+        ::metrics::counter!(names::REJECTED_MESSAGES, "budget" => "node").increment(1);
         self.shortage.notify_one();
         BudgetError::Node(ledger.capacity, class)
     }
@@ -153,7 +154,7 @@ impl ReservedBytes {
         let for_connection = bytes.min(budget.connection_limit);
         let reserved = state.reserved - self.for_connection + for_connection;
         if reserved > budget.connection_limit {
-            ::metrics::counter!(names::REFUSED_MESSAGES, "budget" => "connection").increment(1);
+            ::metrics::counter!(names::REJECTED_MESSAGES, "budget" => "connection").increment(1);
             return Err(BudgetError::Connection(budget.connection_limit));
         }
 
@@ -393,7 +394,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reservation_is_released_and_a_refused_message_reserves_nothing() {
+    fn a_reservation_is_released_and_a_rejected_message_reserves_nothing() {
         let budget = Budget::new(2 * MIB, 4 * MIB);
         let (one, other) = (connect(&budget), connect(&budget));
         let first = reserve(&one, 2 * MIB).expect("free");
@@ -405,7 +406,7 @@ mod tests {
             reserve(&other, 2 * MIB).map(drop),
             Err(BudgetError::Node(4 * MIB, MemoryClass::Requests))
         );
-        reserve(&other, MIB / 2).expect("a refused message reserves nothing");
+        reserve(&other, MIB / 2).expect("a rejected message reserves nothing");
         assert!(
             reserve(&one, SHORT_MESSAGE_BYTES).is_ok(),
             "short messages reserve nothing"

@@ -5,9 +5,9 @@ use std::{sync::Arc, time::Duration};
 
 use roster_engine::acl::{AccessRules, AccessTarget, OperationId, Session};
 
-/// The maximum number of refusals that are remembered of a connection. The client has to repeat all
-/// of them anyway.
-const MAX_REFUSALS: usize = 16;
+/// The maximum number of rejections that are remembered of a connection. The client has to repeat
+/// all of them anyway.
+const MAX_REJECTIONS: usize = 16;
 
 /// The users of a connection, and what was refused to them.
 #[derive(Clone, Debug, Default)]
@@ -15,7 +15,7 @@ pub struct ConnectionLogin {
     /// The last session of each user. SDKs have one user.
     pub sessions: Vec<Session>,
     /// What they were not allowed to do.
-    pub refused: Vec<(OperationId, AccessTarget)>,
+    pub rejected: Vec<(OperationId, AccessTarget)>,
     /// Whether the client listens to configs.
     pub listens: bool,
     /// Whether the client has begun a fuzzy watch, which keeps the roles of that moment.
@@ -58,12 +58,12 @@ impl ConnectionLogin {
             .find(|session| session.user.is_external() && session.user.name().as_str() == identity)
     }
 
-    /// Remembers a refused operation, so that the client can be made to repeat it when its user
+    /// Remembers a rejected operation, so that the client can be made to repeat it when its user
     /// gets the permission. Only the first 16 different ones are kept.
-    pub fn refuse(&mut self, operation: OperationId, target: AccessTarget) {
-        let refused = (operation, target);
-        if self.refused.len() < MAX_REFUSALS && !self.refused.contains(&refused) {
-            self.refused.push(refused);
+    pub fn reject(&mut self, operation: OperationId, target: AccessTarget) {
+        let rejected = (operation, target);
+        if self.rejected.len() < MAX_REJECTIONS && !self.rejected.contains(&rejected) {
+            self.rejected.push(rejected);
         }
     }
 }

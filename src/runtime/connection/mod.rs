@@ -117,7 +117,7 @@ enum ConnectionPhase {
         /// What the client uses the connection for, such as `naming`.
         module: Option<&'static str>,
     },
-    /// Closed. Requests are refused.
+    /// Closed. Requests are rejected.
     Closed(CloseReason),
 }
 
@@ -318,7 +318,7 @@ impl Connection {
     }
 
     /// Locks the record of the users who have sent requests on this connection, and of what they
-    /// were refused.
+    /// were rejected.
     pub fn login(&self) -> MutexGuard<'_, ConnectionLogin> {
         self.login.lock()
     }

@@ -416,7 +416,7 @@ impl Connections {
         let connected = self
             .runtime
             .handle(Input::Connect(connection.id.clone(), client.clone()));
-        debug_assert!(connected.is_ok(), "the node never refuses a connect");
+        debug_assert!(connected.is_ok(), "the node never rejects a connect");
         connection.touch(self.runtime.clock().tick());
         tracing::debug!(
             connection = %connection.id,
@@ -457,7 +457,7 @@ impl Connections {
                 .watchers
                 .insert(id.clone(), connection.clone());
             let told = self.runtime.handle(Input::Watching(id));
-            debug_assert!(told.is_ok(), "the node never refuses a watcher");
+            debug_assert!(told.is_ok(), "the node never rejects a watcher");
         }
     }
 
@@ -507,7 +507,7 @@ impl Connections {
             let gone = self
                 .runtime
                 .handle(Input::Disconnect(connection.id.clone(), reason));
-            debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
+            debug_assert!(gone.is_ok(), "the node never rejects a disconnect");
         }
 
         if let ConnectionPhase::Registered {
@@ -525,12 +525,12 @@ impl Connections {
                 let cleared = self
                     .runtime
                     .handle(Input::ClearSuspicion(connection.id.clone()));
-                debug_assert!(cleared.is_ok(), "the node never refuses that");
+                debug_assert!(cleared.is_ok(), "the node never rejects that");
             }
             let gone = self
                 .runtime
                 .handle(Input::Disconnect(connection.id.clone(), reason));
-            debug_assert!(gone.is_ok(), "the node never refuses a disconnect");
+            debug_assert!(gone.is_ok(), "the node never rejects a disconnect");
 
             // An error is the better end, because the Python SDK ignores a normal one.
             let error = client
@@ -626,7 +626,7 @@ impl Connections {
             .handle(Input::DetectionAnswered { client, sent });
         debug_assert!(
             reply.is_ok(),
-            "the node never refuses the answer to a detection request"
+            "the node never rejects the answer to a detection request"
         );
         connection.changed.notify_waiters();
     }
@@ -649,7 +649,7 @@ impl Connections {
         loop {
             let changed = connection.changed.notified();
             match self.runtime.handle(input)? {
-                Reply::InDoubt(write) => input = Input::Write(*write),
+                Reply::Unverified(write) => input = Input::Write(*write),
                 reply => return Ok(reply),
             }
             let timeout = Duration::from_millis(self.settings.liveness.detection_timeout);
@@ -702,7 +702,7 @@ impl Connections {
             if clients == Clients::PreferOthers
                 && client.is_some_and(|client| table.check_limits(client).is_err())
             {
-                tracing::debug!(connection = %id, "not moved: no room for its return");
+                tracing::debug!(connection = %id, "not moved: no capacity for its return");
                 return;
             }
             client.or_else(|| table.watchers.get(id)).cloned()
@@ -921,7 +921,7 @@ impl Connections {
         let reply = self.runtime.handle(input);
         debug_assert!(
             reply.is_ok(),
-            "the node never refuses a suspicion or its end"
+            "the node never rejects a suspicion or its end"
         );
     }
 

@@ -59,7 +59,7 @@ pub enum RequestResult {
     /// Successful.
     Ok,
     /// An error in the response type of the request.
-    Refused,
+    Rejected,
     /// An `ErrorResponse`.
     Error,
 }
@@ -88,7 +88,7 @@ struct GrpcSeries {
 
 impl GrpcSeries {
     fn new(kind: &'static str) -> Self {
-        let results = ["ok", "refused", "error"]
+        let results = ["ok", "rejected", "error"]
             .map(|result| counter!(names::GRPC_REQUESTS, "type" => kind, "result" => result));
         Self {
             kind,
@@ -377,7 +377,7 @@ fn publish_pushes(stats: &Stats) {
 
     let results = [
         ("acked", pushes.acked),
-        ("refused", pushes.refused),
+        ("rejected", pushes.rejected),
         ("timed-out", pushes.timed_out),
         ("unchanged", pushes.unchanged),
         ("oversized", pushes.oversized),

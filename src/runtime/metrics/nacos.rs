@@ -73,7 +73,7 @@ fn monitor(
 ) -> [(&'static str, &'static str, f64); 12] {
     let size = stats.size;
     let pushes = stats.pushes;
-    let failed = pushes.refused + pushes.timed_out + pushes.oversized;
+    let failed = pushes.rejected + pushes.timed_out + pushes.oversized;
 
     // Nacos uses -1 if there were no pushes lately.
     let mut average_millis = -1.0;

@@ -62,7 +62,7 @@ metrics! {
     pub SERVICES: Gauge "roster_services" ["namespace"];
     /// Instances in the whole cluster, as this node knows them.
     pub INSTANCES: Gauge "roster_instances" ["namespace"];
-    /// Services that lost some or all of their callable instances.
+    /// Services that lost some or all of their available instances.
     pub LOSSES: Gauge "roster_services_with_losses"
         ["lost", "subscribed", "reason", "namespace", "group", "service"];
     /// Subscriptions (pairs of client and service).
@@ -89,8 +89,8 @@ metrics! {
     pub(crate) LIST_CACHE_BYTES: Gauge "roster_list_cache_bytes" [];
     /// Services whose instance list is larger than half of the message limit of a subscriber.
     pub(crate) LARGE_LISTS: Gauge "roster_large_lists" [];
-    /// Requests and responses refused because of a memory limit or overload, by budget.
-    pub REFUSED_MESSAGES: Counter "roster_refused_messages_total" ["budget"];
+    /// Requests and responses rejected because of a memory limit or overload, by budget.
+    pub REJECTED_MESSAGES: Counter "roster_rejected_messages_total" ["budget"];
     /// Connections that were closed, or lost their unfinished requests, because their caller held
     /// more than its share of max_inflight_bytes.
     pub SHED_CONNECTIONS: Counter "roster_shed_connections_total" [];
@@ -105,7 +105,7 @@ metrics! {
     pub(crate) PUSH_PENDING: Gauge "roster_push_pending" [];
     /// Pushes that were sent, including retries.
     pub(crate) PUSHES_SENT: Counter "roster_pushes_sent_total" [];
-    /// Finished pushes, by result: `acked`, `refused` or `timed-out` if they were sent, and
+    /// Finished pushes, by result: `acked`, `rejected` or `timed-out` if they were sent, and
     /// otherwise `unchanged` or `oversized`.
     pub PUSHES: Counter "roster_pushes_total" ["result"];
     /// Seconds from a change to the acknowledgement by a subscriber.
@@ -216,7 +216,7 @@ metrics! {
     pub RAFT_MEMBERS: Gauge "roster_raft_members" ["suffrage"];
     /// The cluster version that this node has applied.
     pub CLUSTER_VERSION: Gauge "roster_cluster_version" [];
-    /// When `roster cluster backup --keep` last stored a good backup of the cluster, in seconds
+    /// When `roster backup create --keep` last stored a good backup of the cluster, in seconds
     /// since 1970. Absent before the first.
     pub BACKUP_LAST_SUCCESS: Gauge "roster_backup_last_success_timestamp_seconds" [];
     /// Keys in the applied Raft state.
@@ -233,7 +233,7 @@ metrics! {
     /// Total time that the node's lock was held since the start, in seconds. It can grow by one
     /// second each second at most.
     pub(crate) LOCK_HELD: Counter "roster_lock_held_seconds_total" [];
-    /// Longest recent wait of a connection for its turn, in seconds; 0 unless the node is
+    /// Longest recent wait of a connection to be scheduled, in seconds; 0 unless the node is
     /// saturated.
     pub(crate) QUEUE_DELAY: Gauge "roster_queue_delay_seconds" [];
     /// Memory limit of this node's container, unit or other cgroup, in bytes. Absent without one.

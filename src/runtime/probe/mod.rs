@@ -64,7 +64,8 @@ impl Prober {
     }
 
     /// Starts a probe in its own task, which reports the result to the engine. If its namespace has
-    /// used up its share of the sockets, the result is unknown. Dropping the prober aborts all probes.
+    /// used up its share of the sockets, the result is unknown. Dropping the prober aborts all
+    /// probes.
     pub fn begin(&self, scheduled: ScheduledProbe) {
         let ScheduledProbe {
             id,
@@ -93,7 +94,7 @@ impl Prober {
 /// Passes the result of a probe to the engine.
 fn report(runtime: &Runtime, probe: ProbeId, result: ProbeResult) {
     let reply = runtime.handle(Input::Probed { probe, result });
-    debug_assert!(reply.is_ok(), "the node never refuses `Input::Probed`");
+    debug_assert!(reply.is_ok(), "the node never rejects `Input::Probed`");
 }
 
 /// Probes an instance once. A failure of this node itself gives an unknown result, so that it does

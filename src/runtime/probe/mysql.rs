@@ -1,7 +1,7 @@
 //! MySQL probes: a login, and a query if there is one.
 //!
-//! A server counts connections that end without a login, and after a hundred of them it refuses the
-//! whole machine. So a probe without a user also tries to log in. That the server refuses this
+//! A server counts connections that end without a login, and after a hundred of them it rejects the
+//! whole machine. So a probe without a user also tries to log in. That the server rejects this
 //! login shows that it works.
 //!
 //! `mysql_common` knows the packets and the passwords. Here is only what a probe needs of the
@@ -216,7 +216,7 @@ impl Context for MysqlAuthData<'_> {
     }
 }
 
-/// Starts the authentication plugin that the server asks for. Refuses the plugin that sends the
+/// Starts the authentication plugin that the server asks for. Rejects the plugin that sends the
 /// password in clear text, because the connection is not encrypted.
 fn method(plugin: &AuthPlugin<'_>) -> Result<AuthProc, ProbeError> {
     let known = AuthProc::init(plugin)
@@ -230,7 +230,7 @@ fn method(plugin: &AuthPlugin<'_>) -> Result<AuthProc, ProbeError> {
 fn unsupported(plugin: &AuthPlugin<'_>) -> ProbeError {
     let name = String::from_utf8_lossy(plugin.as_bytes());
     ProbeError::Inconclusive(format!(
-        "MySQL: health checks do not have the login method {name} of this user"
+        "MySQL: health checks do not support this user's authentication method {name}"
     ))
 }
 

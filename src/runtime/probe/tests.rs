@@ -294,9 +294,9 @@ async fn a_mysql_check_logs_in_and_asks() {
     );
     let replica = check(mysql_server(Login::Accepted, b"\x011").await, checker()).await;
     assert_eq!(replica, certain_failure("MySQL: the server is read-only"));
-    let refused = check(mysql_server(Login::Denied, b"").await, checker()).await;
+    let rejected = check(mysql_server(Login::Denied, b"").await, checker()).await;
     assert_eq!(
-        refused,
+        rejected,
         certain_failure("MySQL: Access denied for user 'checker' (1045)")
     );
     let greeting = HealthChecker::Mysql {

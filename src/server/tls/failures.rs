@@ -14,7 +14,7 @@ pub(super) enum Problem {
     /// The same with a gRPC client.
     PlainGrpc,
     /// The client does not accept the certificate of this node.
-    Refused,
+    Rejected,
     /// The client says that the certificate of this node has expired.
     Expired,
     /// The client has no certificate, but needs one.
@@ -36,7 +36,7 @@ impl Problem {
                 | Alert::BadCertificate
                 | Alert::CertificateUnknown
                 | Alert::UnsupportedCertificate,
-            ) => Some(Self::Refused),
+            ) => Some(Self::Rejected),
             Error::AlertReceived(Alert::CertificateExpired) => Some(Self::Expired),
             Error::AlertReceived(Alert::ProtocolVersion | Alert::HandshakeFailure)
             | Error::PeerIncompatible(_) => Some(Self::Incompatible),
@@ -58,7 +58,7 @@ impl Problem {
                  client. Java: nacos.remote.client.rpc.tls.enable=true, Go: WithTLS, Python: \
                  tls_config, Rust: the feature tls"
             }
-            Self::Refused => {
+            Self::Rejected => {
                 "it does not accept the certificate of this node. Give the client the file with \
                  the CA of this certificate, and check that the certificate has the host name or \
                  IP address that the client uses"

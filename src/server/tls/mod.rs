@@ -31,10 +31,10 @@ const TLS_HANDSHAKE: u8 = 0x16;
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Limit for handshakes in progress. Each may use 64 KiB.
 const MAX_HANDSHAKES: usize = 16_384;
-/// A refused client has this long to read why.
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// At most this much of a refused request is read.
-const REFUSED_BYTES: u64 = 64 * 1024;
+/// A rejected client has this long to read why.
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// At most this much of a rejected request is read.
+const REJECTED_BYTES: u64 = 64 * 1024;
 
 /// What HTTP clients without TLS are told, if only TLS is accepted.
 const USE_HTTPS: &str = "this port only accepts TLS; use https:// in front of the address\n";
@@ -111,7 +111,7 @@ impl ClientTls {
         }
         if !self.settings.accepts_plain {
             // An error means that the client did not wait for the reason.
-            let _ = timeout(REFUSAL_TIMEOUT, self.refuse_plain(stream, peer)).await;
+            let _ = timeout(REJECTION_TIMEOUT, self.reject_plain(stream, peer)).await;
             return None;
         }
         Some(Either::Left(stream))
@@ -152,7 +152,7 @@ impl ClientTls {
 
     /// Turns away a client without TLS on a TLS-only port. Logs the problem, and tells an HTTP/1.1
     /// client to use `https://`.
-    async fn refuse_plain(&self, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
+    async fn reject_plain(&self, mut stream: TcpStream, peer: SocketAddr) -> io::Result<()> {
         let mut start = [0; 4];
         stream.read_exact(&mut start).await?;
         if &start == b"PRI " {
@@ -168,7 +168,7 @@ impl ClientTls {
         stream.shutdown().await?;
         // If a socket is closed before everything was read, the client gets an error instead of the
         // response.
-        tokio::io::copy(&mut stream.take(REFUSED_BYTES), &mut tokio::io::sink()).await?;
+        tokio::io::copy(&mut stream.take(REJECTED_BYTES), &mut tokio::io::sink()).await?;
         Ok(())
     }
 }

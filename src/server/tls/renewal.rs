@@ -145,17 +145,17 @@ impl CertificateWatch {
             };
             if let Err(error) = installed {
                 tracing::warn!("the certificate files have changed but are not used: {error}");
-                ops.refused_certificates
+                ops.rejected_certificates
                     .lock()
                     .insert(self.port.label(), error.to_string());
             }
         }
     }
 
-    /// Uses a renewed certificate for new connections, and clears an earlier refusal in `ops`.
+    /// Uses a renewed certificate for new connections, and clears an earlier rejection in `ops`.
     fn install(&mut self, credentials: &TlsCredentials, ops: &Ops) -> Result<(), TlsError> {
         self.port.renew(credentials)?;
-        ops.refused_certificates.lock().remove(self.port.label());
+        ops.rejected_certificates.lock().remove(self.port.label());
         self.announce(credentials);
         Ok(())
     }
@@ -178,7 +178,7 @@ impl CertificateWatch {
         if !credentials.covers(&host) {
             tracing::warn!(
                 "the certificate has no subject alternative name {host}, so clients that connect \
-                 to {host} refuse it"
+                 to {host} reject it"
             );
         }
     }

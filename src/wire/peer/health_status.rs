@@ -40,7 +40,7 @@ pub(super) fn decode_status(reported: proto::HealthStatus) -> Result<InstanceHea
     if id.client.is_empty() {
         return Err(MessageError::Length("a client's id", 0));
     }
-    // `decode_client` does not fit here: it refuses the clients of persistent instances, which
+    // `decode_client` does not fit here: it rejects the clients of persistent instances, which
     // have health statuses too.
     let client = ClientId::from(checked_text("a client's id", &id.client)?.as_str());
     let service = Arc::new(decode_service(id.service.as_ref())?);

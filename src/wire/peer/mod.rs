@@ -27,6 +27,6 @@ pub use states::{
     JournalEntry, JournalTime, StatesError, append_state, begin_states, decode_states,
 };
 
-/// Version of what is said on the cluster port. Nodes with different ones refuse each other, so a
+/// Version of what is said on the cluster port. Nodes with different ones reject each other, so a
 /// new version means that operators must stop the whole cluster to upgrade it.
 pub const PROTOCOL_VERSION: u32 = 14;

@@ -1,4 +1,4 @@
-//! Whatever a node can say comes out as it went in, and whatever bytes come are read or refused.
+//! Whatever a node can say comes out as it went in, and whatever bytes come are read or rejected.
 
 use std::sync::Arc;
 
@@ -355,7 +355,7 @@ proptest! {
     }
 
     #[test]
-    fn any_bytes_are_read_or_refused(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn any_bytes_are_read_or_rejected(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         if let Ok(frame) = proto::Frame::decode(bytes.as_slice()) {
             let _ = decode(frame);
         }
@@ -364,7 +364,7 @@ proptest! {
     }
 
     #[test]
-    fn a_damaged_message_is_read_or_refused(
+    fn a_damaged_message_is_read_or_rejected(
         message in message(), at in any::<prop::sample::Index>(), byte in any::<u8>(),
     ) {
         let mut bytes = encode(&message).encode_to_vec();
@@ -390,8 +390,8 @@ proptest! {
             content,
         });
         let states = encode_states(&[PublicationState { publication, ..example() }]);
-        let refusal = StatesError::Illegal(MessageError::IdNotGenerated);
-        prop_assert_eq!(decode_states(&states), Err(refusal));
+        let rejection = StatesError::Illegal(MessageError::IdNotGenerated);
+        prop_assert_eq!(decode_states(&states), Err(rejection));
     }
 }
 
@@ -548,8 +548,8 @@ fn a_digest_has_all_its_buckets() {
     }
 }
 
-/// Sends the example after `spoil` has changed it, and returns why the receiver refuses it.
-fn refusal(spoil: impl FnOnce(&mut proto::PublicationState)) -> String {
+/// Sends the example after `spoil` has changed it, and returns why the receiver rejects it.
+fn rejection(spoil: impl FnOnce(&mut proto::PublicationState)) -> String {
     let states = vec![Arc::new(example())];
     let mut frame = encode(&Message::Sync { number: 1, states });
     let Some(proto::frame::Message::Sync(sync)) = &mut frame.message else {
@@ -570,18 +570,18 @@ fn content_mut(state: &mut proto::PublicationState) -> &mut proto::Content {
 }
 
 #[test]
-fn a_state_with_an_illegal_client_or_service_is_refused() {
-    let no_client = refusal(|state| id_mut(state).client.clear());
+fn a_state_with_an_illegal_client_or_service_is_rejected() {
+    let no_client = rejection(|state| id_mut(state).client.clear());
     assert_eq!(no_client, "a client's id has a wrong length: 0 bytes");
 
     // Persistent instances are replicated only through Raft.
-    let persistent = refusal(|state| id_mut(state).client = "10.0.0.7:80#false".into());
+    let persistent = rejection(|state| id_mut(state).client = "10.0.0.7:80#false".into());
     assert_eq!(persistent, "the kind of a client is out of range");
 
-    let no_service = refusal(|state| id_mut(state).service = None);
+    let no_service = rejection(|state| id_mut(state).service = None);
     assert_eq!(no_service, "a service is missing or unknown");
 
-    let illegal_name = refusal(|state| {
+    let illegal_name = rejection(|state| {
         id_mut(state).service.as_mut().expect("a service").name = "a@@b".into();
     });
     assert!(
@@ -592,9 +592,9 @@ fn a_state_with_an_illegal_client_or_service_is_refused() {
 
 #[test]
 fn only_a_single_instance_of_an_http_client_can_have_heartbeats() {
-    let connection = refusal(|state| id_mut(state).client = "7_10.0.0.7_80".into());
-    let batch = refusal(|state| content_mut(state).batch = true);
-    let empty_batch = refusal(|state| {
+    let connection = rejection(|state| id_mut(state).client = "7_10.0.0.7_80".into());
+    let batch = rejection(|state| content_mut(state).batch = true);
+    let empty_batch = rejection(|state| {
         content_mut(state).batch = true;
         content_mut(state).instances.clear();
     });
@@ -605,13 +605,13 @@ fn only_a_single_instance_of_an_http_client_can_have_heartbeats() {
 
 #[test]
 fn a_state_needs_a_version_from_its_owner() {
-    let no_version = refusal(|state| state.version = None);
+    let no_version = rejection(|state| state.version = None);
     assert_eq!(no_version, "a version is missing or unknown");
 
-    let no_owner = refusal(|state| state.owner = None);
+    let no_owner = rejection(|state| state.owner = None);
     assert_eq!(no_owner, "an incarnation is missing or unknown");
 
-    let other_node = refusal(|state| {
+    let other_node = rejection(|state| {
         let version = state.version.as_mut().expect("a version");
         version.node = Some(crate::peer::encode_node(NodeId(9)));
     });
@@ -622,14 +622,14 @@ fn a_state_needs_a_version_from_its_owner() {
 }
 
 #[test]
-fn a_state_with_illegal_instances_is_refused() {
-    let port = refusal(|state| content_mut(state).instances[0].port = 65_536);
+fn a_state_with_illegal_instances_is_rejected() {
+    let port = rejection(|state| content_mut(state).instances[0].port = 65_536);
     assert_eq!(port, "a port is out of range");
 
-    let weight = refusal(|state| content_mut(state).instances[0].weight = f64::NAN.to_bits());
+    let weight = rejection(|state| content_mut(state).instances[0].weight = f64::NAN.to_bits());
     assert_eq!(weight, "a weight is out of range");
 
-    let no_instance = refusal(|state| content_mut(state).instances.clear());
+    let no_instance = rejection(|state| content_mut(state).instances.clear());
     assert_eq!(no_instance, "the number of instances is out of range");
 }
 
@@ -644,7 +644,7 @@ fn a_comparison_names_each_bucket_once() {
 }
 
 #[test]
-fn a_sync_with_too_many_states_is_refused() {
+fn a_sync_with_too_many_states_is_rejected() {
     let count = limits::SYNC_STATES + 1;
     let state = Arc::new(example());
     let states = vec![state; count];
@@ -655,7 +655,7 @@ fn a_sync_with_too_many_states_is_refused() {
 }
 
 #[test]
-fn an_empty_frame_is_refused() {
+fn an_empty_frame_is_rejected() {
     assert_eq!(
         decode(proto::Frame::default()),
         Err(MessageError::Missing("a message"))
@@ -663,7 +663,7 @@ fn an_empty_frame_is_refused() {
 }
 
 #[test]
-fn a_truncated_journal_or_one_of_another_version_is_refused() {
+fn a_truncated_journal_or_one_of_another_version_is_rejected() {
     assert_eq!(decode_states(&[]), Err(StatesError::Short));
     assert_eq!(decode_states(&[4]), Err(StatesError::Version(4)));
 

@@ -167,8 +167,8 @@ async fn a_recorded_connection_cannot_be_repeated() {
         .await
         .expect("sent");
     assert!(matches!(step(&mut attacker).await, Step::Hello(_)));
-    let refusal = "the secret of the cluster (peer_secret) differs from that of this node";
-    assert_eq!(step(&mut attacker).await, Step::Refusal(refusal.into()));
+    let rejection = "the cluster's peer_secret differs from this node's";
+    assert_eq!(step(&mut attacker).await, Step::Refusal(rejection.into()));
 }
 
 #[tokio::test]
@@ -186,9 +186,9 @@ async fn a_node_does_not_accept_what_it_sent_itself() {
         MemberSetup::new(1, &[(2, at_echo), (3, at_mirror)]),
         listener,
     );
-    let mut refused = [node.unlinked().await, node.unlinked().await];
-    refused.sort();
-    assert_eq!(refused, [main_address(2), main_address(3)]);
+    let mut rejected = [node.unlinked().await, node.unlinked().await];
+    rejected.sort();
+    assert_eq!(rejected, [main_address(2), main_address(3)]);
     let sent = recording.to_target.lock().clone();
     let mut rest = &*sent;
     while !rest.is_empty() {
@@ -234,5 +234,5 @@ async fn idle_connections_do_not_delay_the_next_handshake() {
     let answered = timeout(std::time::Duration::from_millis(100), last.read_u8()).await;
     answered
         .expect("before any handshake times out")
-        .expect("a refusal");
+        .expect("a rejection");
 }

@@ -132,7 +132,7 @@ async fn an_error_is_the_same_as_on_the_responsible_node() {
         .await
         .expect("answered");
     let expected = NodeError::from(RegistryError::IsPersistent(service()));
-    assert_eq!(forwarded.result.expect_err("refused"), expected);
+    assert_eq!(forwarded.result.expect_err("rejected"), expected);
     assert!(forwarded.state.is_none());
 }
 
@@ -153,17 +153,17 @@ async fn a_forwarded_write_has_a_timeout() {
 #[tokio::test]
 async fn nothing_is_forwarded_to_a_node_without_a_stream() {
     let [mut one, two] = pair().await;
-    let refused = one
+    let rejected = one
         .peers
         .forward(NodeId(3), &register(), DEADLINE)
         .await
         .expect_err("unknown");
-    assert_eq!(refused, ForwardError::NotConnected(NodeId(3)));
+    assert_eq!(rejected, ForwardError::NotConnected(NodeId(3)));
     one.stop_dialling().await;
-    let refused = one
+    let rejected = one
         .peers
         .forward(two.incarnation().node, &register(), DEADLINE)
         .await
         .expect_err("gone");
-    assert_eq!(refused, ForwardError::NotConnected(NodeId(2)));
+    assert_eq!(rejected, ForwardError::NotConnected(NodeId(2)));
 }

@@ -122,8 +122,8 @@ async fn a_new_stream_ends_the_old_one() {
     let (later, _later) = raw::link(node.address, &Identity::of_run(2, 9)).await;
     later.send(encode(&numbered(3))).await.expect("open");
     assert_eq!(node.said().await.2, numbered(3));
-    let (_earlier, refused) = raw::link(node.address, &member).await;
-    let status = refused.await.expect("no panic").expect_err("refused");
+    let (_earlier, rejected) = raw::link(node.address, &member).await;
+    let status = rejected.await.expect("no panic").expect_err("rejected");
     assert!(
         status
             .message()

@@ -54,7 +54,7 @@ async fn speak(both: &mut [Member; 2], number: u64) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_current_members_have_streams() {
     let mut both = strangers().await;
-    assert_eq!(both[1].unlinked().await, main_address(1), "refused");
+    assert_eq!(both[1].unlinked().await, main_address(1), "rejected");
     for round in 0..3 {
         both[0].set_members(&[2]);
         assert_eq!(peers(&both[0]), [main_address(2)], "the node knows");
@@ -79,11 +79,11 @@ async fn only_current_members_have_streams() {
         assert_eq!(
             both[1].unlinked().await,
             main_address(1),
-            "a new stream of the removed member is refused"
+            "a new stream of the removed member is rejected"
         );
         let status = raw::ask(both[0].address, &Identity::new(2))
             .await
-            .expect_err("refused");
+            .expect_err("rejected");
         assert_eq!(status.code(), Code::PermissionDenied);
         both[0]
             .peers

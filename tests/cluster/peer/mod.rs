@@ -6,5 +6,5 @@ mod link;
 mod members;
 mod raw;
 mod recorder;
-mod refuse;
+mod reject;
 mod support;

@@ -22,6 +22,11 @@ pub fn run_cluster(arguments: &[&str]) -> Result<String, String> {
     run_command(roster().arg("cluster").args(arguments))
 }
 
+/// Runs `roster backup` and returns its output, or its error.
+pub fn run_backup(arguments: &[&str]) -> Result<String, String> {
+    run_command(roster().arg("backup").args(arguments))
+}
+
 /// Runs a command at a node, and returns its output. It must succeed. `words` are its arguments,
 /// separated by spaces.
 #[track_caller]

@@ -17,7 +17,7 @@ mod sdk;
 
 use std::time::Duration;
 
-pub use commands::{doctor, first_finding, path, run_at, run_cluster, run_command};
+pub use commands::{doctor, first_finding, path, run_at, run_backup, run_cluster, run_command};
 pub use configs::{config, has_config, publish, publish_with_retries, random_text};
 pub use freezable::{FreezableClient, SUSPICION_SETTINGS, wait_for_healthy};
 pub use nodes::{

@@ -28,12 +28,12 @@ fn sized(size: usize) -> roster_wire::proto::Payload {
 async fn messages_of_up_to_10_mib_are_accepted() {
     let node = EmbeddedNode::start().await;
     let session = Session::connect(&node).await;
-    let refused = session
+    let rejected = session
         .client
         .unary(sized(LIMIT + 1))
         .await
         .expect_err("too large");
-    assert_eq!(refused.code(), Code::ResourceExhausted);
+    assert_eq!(rejected.code(), Code::ResourceExhausted);
     assert_eq!(count(&session.client, "sized").await, 0);
     let taken = session.client.unary(sized(LIMIT)).await.expect("answered");
     assert_eq!(taken.body["resultCode"], 200, "{}", taken.body);

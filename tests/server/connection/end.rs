@@ -176,7 +176,7 @@ async fn a_moved_client_keeps_its_instance_until_it_deregisters_over_its_next_co
     )
     .await;
     assert!(
-        answer.contains("asked to move to another node. It stays in the lists"),
+        answer.contains("asked to move to another node. It stays listed"),
         "{answer}"
     );
     assert_eq!(count(&observer.client, "moves").await, 1);

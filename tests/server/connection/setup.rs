@@ -25,7 +25,7 @@ async fn a_request_that_arrives_before_the_setup_waits_for_it() {
 }
 
 #[tokio::test]
-async fn a_request_without_a_setup_is_refused_after_a_while() {
+async fn a_request_without_a_setup_is_rejected_after_a_while() {
     let node = EmbeddedNode::start_with(|settings| {
         settings.unstable_setup_hold = Some("30ms".parse().expect("a span"));
     })
@@ -71,7 +71,7 @@ async fn a_full_node_refuses_new_connections_until_one_ends() {
         .await;
         let mut held = vec![Session::connect(&node).await, Session::connect(&node).await];
         let Session {
-            client: _refused,
+            client: _rejected,
             stream,
         } = Session::open(&node).await;
         stream.send("ConnectionSetupRequest", SETUP);

@@ -1,4 +1,4 @@
-//! Clients that refuse or ignore pushes, or do not read their stream.
+//! Clients that reject or ignore pushes, or do not read their stream.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -21,10 +21,10 @@ async fn push_until_acknowledged(
         settings.unstable_push_ack_timeout = Some(ack_timeout.parse().expect("a span"));
     })
     .await;
-    let refused = AtomicUsize::new(0);
+    let rejected = AtomicUsize::new(0);
     let ack = move |message: &Message| {
         let push = message.kind == "NotifySubscriberRequest";
-        if push && refused.fetch_add(1, Ordering::Relaxed) < 2 {
+        if push && rejected.fetch_add(1, Ordering::Relaxed) < 2 {
             answer(message)
         } else {
             acknowledge(message)
@@ -63,7 +63,7 @@ async fn push_until_acknowledged(
 }
 
 #[tokio::test]
-async fn a_refused_push_is_repeated() {
+async fn a_rejected_push_is_repeated() {
     let attempts = push_until_acknowledged("10m", |push| {
         let body = json!({"resultCode": 500, "errorCode": 500, "requestId": push.body["requestId"], "success": false});
         Some(payload("NotifySubscriberResponse", body.to_string()))

@@ -52,7 +52,7 @@ impl HttpConnection {
     }
 }
 
-/// A request with any content. hyper refuses some requests that clients of Nacos send.
+/// A request with any content. hyper rejects some requests that clients of Nacos send.
 #[derive(Clone)]
 pub struct HttpRequest {
     pub method: String,
@@ -114,7 +114,7 @@ impl HttpRequest {
     pub async fn send(&self, port: u16) -> io::Result<HttpAnswer> {
         let asking = async {
             let mut socket = TcpStream::connect(("127.0.0.1", port)).await?;
-            // All bytes are sent at once, because the server may refuse the headers and close the
+            // All bytes are sent at once, because the server may reject the headers and close the
             // connection.
             socket.write_all(&self.bytes(port)).await?;
             let mut answer = Vec::new();

@@ -150,7 +150,7 @@ pub struct Client {
     revision: u32,
     /// The next server to connect to.
     server: usize,
-    refusals: u32,
+    rejections: u32,
     /// Since when it acknowledges pushes, if it does.
     answers: Option<Micros>,
     roams: bool,
@@ -237,7 +237,7 @@ impl Client {
             generation: 0,
             revision: 0,
             server: 0,
-            refusals: 0,
+            rejections: 0,
             answers: Some(0),
             roams: false,
             ticket: None,

@@ -287,7 +287,9 @@ impl World {
             }
             AtClient::Opened { .. } => {}
             AtClient::Update => self.update(client),
-            AtClient::Refused { connection } if is_current(connection) => self.refused(client),
+            AtClient::Rejected { connection } if is_current(connection) => {
+                self.connection_refused(client);
+            }
             AtClient::Lost { connection } if is_current(connection) => self.lost(client),
             AtClient::Reset { connection } if is_current(connection) => {
                 self.end_connection(client, CloseReason::Moved);
@@ -374,7 +376,7 @@ impl World {
             host,
             since,
         };
-        opened.refusals = 0;
+        opened.rejections = 0;
         let after = if std::mem::take(&mut opened.fresh) {
             MILLI
         } else {
@@ -392,13 +394,13 @@ impl World {
         }
     }
 
-    fn refused(&mut self, client: usize) {
-        let refused = &mut self.clients[client];
-        refused.unlink();
-        refused.refusals += 1;
-        let after = (100 * MILLI * u64::from(refused.refusals)).min(5 * SECOND);
-        let after = after.max(refused.reconnect_delay);
-        let again = refused.timer(Timer::Connect);
+    fn connection_refused(&mut self, client: usize) {
+        let rejected = &mut self.clients[client];
+        rejected.unlink();
+        rejected.rejections += 1;
+        let after = (100 * MILLI * u64::from(rejected.rejections)).min(5 * SECOND);
+        let after = after.max(rejected.reconnect_delay);
+        let again = rejected.timer(Timer::Connect);
         self.later_at_client(after, client, again);
     }
 

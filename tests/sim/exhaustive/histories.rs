@@ -205,7 +205,7 @@ impl Histories {
             outputs.clear();
             for input in inputs {
                 node.handle(now(process, tick), input.clone())
-                    .expect("not refused");
+                    .expect("not rejected");
             }
             while node.next_deadline().is_some_and(|due| due <= Tick(tick)) {
                 node.poll(now(process, tick), &mut outputs);

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     event::{MILLI, Micros},
-    excuse::Excuse,
+    exemption::Exemption,
     plan::Theme,
     properties::settles,
     script::FAULTS_FROM,
@@ -34,7 +34,7 @@ pub struct Seen {
     /// What callers get.
     listed: Instances,
     /// The sites that have an instance to call, and since when.
-    callable: BTreeMap<usize, Micros>,
+    available: BTreeMap<usize, Micros>,
 }
 
 #[derive(Deserialize)]
@@ -123,8 +123,8 @@ impl Origins {
                 .iter()
                 .map(|one| ((one.weight as usize - 1, one.port), one.healthy))
                 .collect();
-            let since = |at| (at, before.callable.get(&at).copied().unwrap_or(world.now));
-            let callable = healthy(&winners(&published))
+            let since = |at| (at, before.available.get(&at).copied().unwrap_or(world.now));
+            let available = healthy(&winners(&published))
                 .map(|(source, _)| since(site(source)))
                 .collect();
             let seen = Seen {
@@ -132,7 +132,7 @@ impl Origins {
                 view,
                 published,
                 listed,
-                callable,
+                available,
             };
 
             let ports: BTreeSet<_> = hosts.iter().map(|listed| listed.port).collect();
@@ -155,14 +155,17 @@ impl Origins {
         }
     }
 
-    /// Whether a removed instance is imported from a provider that runs, and has no excuse.
+    /// Whether a removed instance is imported from a provider that runs, and has no exemption.
     fn must_be_kept(&self, world: &World, service: usize, (source, port): (usize, u16)) -> bool {
         source != DIRECT
             && self.sources[source].providers.iter().any(|provider| {
                 provider.service == service
                     && provider.instance.port == port
                     && provider.runs
-                    && !world.try_excuses(&[(Excuse::ImportReturned, provider.unsettled.is_some())])
+                    && !world.try_exemptions(&[(
+                        Exemption::ImportReturned,
+                        provider.unsettled.is_some(),
+                    )])
             })
     }
 
@@ -194,17 +197,17 @@ impl Origins {
         if seen.listed != list_of(&seen.published, seen.site()) {
             return Some("one site");
         }
-        if !seen.callable.is_empty() && !seen.callable.contains_key(&seen.site()) {
+        if !seen.available.is_empty() && !seen.available.contains_key(&seen.site()) {
             return Some("never empty");
         }
 
-        // Callers leave a site that works only for one that has been callable for the delay.
+        // Callers leave a site that works only for one that has been available for the delay.
         let could_stay = origins
             .get(NAMES[before.site()])
             .is_some_and(|origin| origin.stale_since.is_none())
             && healthy(&before.listed).any(|one| seen.published.get(&one) == Some(&true));
         let is_early = seen
-            .callable
+            .available
             .get(&seen.site())
             .is_none_or(|since| world.now / MILLI < since / MILLI + HOLD);
         if seen.site() != before.site() && could_stay && is_early {
@@ -223,7 +226,7 @@ impl Origins {
             }
             _ => false,
         };
-        let excuses = [(Excuse::ImportDuringFault, !is_due)];
+        let exemptions = [(Exemption::ImportDuringFault, !is_due)];
         if world.now < FAULTS_FROM || !world.hosts[host].serves() {
             return;
         }
@@ -238,7 +241,7 @@ impl Origins {
                     seen.published
                         .contains_key(&(source.number, one.instance.port))
                 });
-                if !is_there && !world.try_excuses(&excuses) {
+                if !is_there && !world.try_exemptions(&exemptions) {
                     world.fail("imports restored", format!("host {host} lacks {one:?}"));
                 }
             }

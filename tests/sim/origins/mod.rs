@@ -253,7 +253,7 @@ impl Origins {
         world
             .feed(host, write)
             .expect("it runs")
-            .expect("never refused");
+            .expect("never rejected");
         self.check(world, host);
     }
 }

@@ -485,7 +485,7 @@ fn neither_large_instances_nor_new_connections_get_around_the_budget() {
         [large].into_iter().chain((2..=5).map(instance)).collect(),
     );
     assert_eq!(
-        (site.ports(), site.importer("west").counts().refused),
+        (site.ports(), site.importer("west").counts().rejected),
         (vec![2, 3, 4], 2)
     );
     for round in 1..20 {

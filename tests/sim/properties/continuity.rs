@@ -11,7 +11,7 @@ use roster_model::CloseReason;
 use crate::{
     client::{Client, Link, Publishing},
     event::{Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     forwarding::address_id,
     host::{DUTY_PERIOD, Entry, Host, Session},
     plan::Theme,
@@ -34,7 +34,7 @@ type Key = (usize, u8, usize);
 pub struct Continuity {
     /// What was shown, and must stay.
     claims: BTreeMap<Key, Claim>,
-    /// The claims that bind no more. Their excuses count only if the instances do vanish.
+    /// The claims that bind no more. Their exemptions count only if the instances do vanish.
     waived: BTreeMap<Key, Claim>,
 }
 
@@ -52,7 +52,7 @@ struct Claim {
     /// The same for the host that has had the least news.
     everywhere_until: Micros,
     /// Why the instance may be missing once the claim has ended.
-    excuse: Excuse,
+    exemption: Exemption,
 }
 
 /// Checks what a host shows.
@@ -85,7 +85,7 @@ pub fn check(world: &mut World, host: usize) {
 }
 
 /// Removes the claim to an instance, and returns it if the host must still show the instance.
-/// Otherwise counts the excuse if the instance has vanished.
+/// Otherwise counts the exemption if the instance has vanished.
 fn take_binding_claim(world: &mut World, key: Key, view: &[Entry]) -> Option<Claim> {
     let (host, service, client) = key;
     let mut waived = world.properties.continuity.waived.remove(&key);
@@ -104,7 +104,7 @@ fn take_binding_claim(world: &mut World, key: Key, view: &[Entry]) -> Option<Cla
             {
                 return Some(claim);
             }
-            claim.excuse = Excuse::NodeRestarted;
+            claim.exemption = Exemption::NodeRestarted;
         }
         waived = Some(claim);
     }
@@ -112,7 +112,7 @@ fn take_binding_claim(world: &mut World, key: Key, view: &[Entry]) -> Option<Cla
     let waived = waived.filter(is_wanted)?;
     if shows(view, client, wanted) {
         world.properties.continuity.waived.insert(key, waived);
-    } else if !world.excuse(waived.excuse) {
+    } else if !world.exemption(waived.exemption) {
         return Some(waived);
     }
     None
@@ -155,7 +155,7 @@ fn follow(
         let connection = world.oracle.connections.get(&entry.client);
         let is_concurrent = are_concurrent(world, client, [entry.revision, claim.revision])
             || connection.is_some_and(|connection| connection.is_clock_split);
-        if !world.try_excuses(&[(Excuse::ConcurrentWrites, is_concurrent)]) {
+        if !world.try_exemptions(&[(Exemption::ConcurrentWrites, is_concurrent)]) {
             return Err("never-back");
         }
     }
@@ -172,9 +172,9 @@ fn follow(
         .max(before.map(|claim| claim.everywhere_until))
         .unwrap_or(0);
     let since = before.map_or(world.now, |claim| claim.since);
-    let excuse = match before {
-        Some(claim) if claim.until == until => claim.excuse,
-        _ => Excuse::LeaseRanOut,
+    let exemption = match before {
+        Some(claim) if claim.until == until => claim.exemption,
+        _ => Exemption::LeaseRanOut,
     };
     Ok(Some(Claim {
         incarnation,
@@ -184,7 +184,7 @@ fn follow(
         revision: entry.revision,
         until,
         everywhere_until,
-        excuse,
+        exemption,
     }))
 }
 
@@ -281,7 +281,7 @@ pub fn closing(
         .presence
         .limit_predecessors(session.client, connection, services, expiry);
     let kind = world.clients[session.client].kind;
-    if world.plan.promises_no_gap(kind) && expiry.excuse == Excuse::LeaseRanOut {
+    if world.plan.promises_no_gap(kind) && expiry.exemption == Exemption::LeaseRanOut {
         return;
     }
 
@@ -292,7 +292,7 @@ pub fn closing(
         claim.everywhere_until = claim.everywhere_until.min(expiry.at);
         if expiry.at < claim.until {
             claim.until = expiry.at;
-            claim.excuse = expiry.excuse;
+            claim.exemption = expiry.exemption;
         }
     }
 }
@@ -313,24 +313,24 @@ fn expiry_after_close(
         (*at, *of) == (host, client) && world.now < claim.since + SECOND
     };
     let claims = &world.properties.continuity.claims;
-    let (lease, excuse) = match reason {
-        CloseReason::StreamEnded if claims.iter().any(was_missing) => (0, Excuse::LoneReset),
+    let (lease, exemption) = match reason {
+        CloseReason::StreamEnded if claims.iter().any(was_missing) => (0, Exemption::LoneReset),
         CloseReason::ProxiedTransportBroke if world.oracle.outage_providers < 2 => {
-            (0, Excuse::LoneReset)
+            (0, Exemption::LoneReset)
         }
         CloseReason::ProxiedTransportBroke if !world.oracle.outage_witnesses.contains(&host) => {
-            (0, Excuse::LateOutageReport)
+            (0, Exemption::LateOutageReport)
         }
-        CloseReason::TransportEnded if was_alone => (0, Excuse::SingleNodePaused),
+        CloseReason::TransportEnded if was_alone => (0, Exemption::SingleNodePaused),
         CloseReason::TransportEnded => return None,
         _ => (
             world.clients[client].kind.reconnect_lease() - SLACK,
-            Excuse::LeaseRanOut,
+            Exemption::LeaseRanOut,
         ),
     };
     Some(Expiry {
         at: world.now + lease,
-        excuse,
+        exemption,
     })
 }
 
@@ -385,7 +385,7 @@ pub fn host_lost(world: &mut World) {
     if was_wiped && !world.hosts.iter().any(Host::serves) {
         let Continuity { claims, waived } = &mut world.properties.continuity;
         for claim in claims.values_mut() {
-            claim.excuse = Excuse::DiskLost;
+            claim.exemption = Exemption::DiskLost;
         }
         waived.append(claims);
     }

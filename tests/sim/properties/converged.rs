@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::{excuse::Excuse, host::Entry, properties::Views, world::World};
+use crate::{exemption::Exemption, host::Entry, properties::Views, world::World};
 
 type Address = (String, u16);
 
@@ -15,7 +15,7 @@ pub fn check(world: &mut World, views: &Views) {
         .zip(&members)
         .any(|(host, is_one)| *is_one && host.down > 0);
     // Only a shortened plan has a member that never returns.
-    if world.try_excuses(&[(Excuse::MemberNeverReturns, lacks_member)]) {
+    if world.try_exemptions(&[(Exemption::MemberNeverReturns, lacks_member)]) {
         return;
     }
 

@@ -1,7 +1,7 @@
 //! Until when a node may list the instance of a dead client.
 //!
 //! The times are those of `docs/concepts/guarantees.md` and `docs/design/liveness.md`. They are not
-//! read from the settings of the nodes, so that a wrong default fails too. Each excuse has a
+//! read from the settings of the nodes, so that a wrong default fails too. Each exemption has a
 //! condition, and a later deadline of its own.
 
 use roster_model::CloseReason;
@@ -9,7 +9,7 @@ use roster_model::CloseReason;
 use crate::{
     client::Kind,
     event::{MILLI, Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     host::Entry,
     oracle::{Connection, MEMBERSHIP_DELAY, RECOVERY},
     properties::settles,
@@ -107,7 +107,7 @@ fn count_resets(world: &World) -> usize {
 }
 
 /// By how much `host` is late if it still lists an instance of a connection that ended, or lost its
-/// node, at `end`. `None` if it is in time or excused.
+/// node, at `end`. `None` if it is in time or exempt.
 pub fn overdue_after_connection(
     world: &World,
     host: usize,
@@ -167,40 +167,46 @@ pub fn overdue_after_connection(
     };
     let before = |deadline: Micros| now <= deadline + margin;
 
-    let is_excused = world.try_excuses(&[
-        (Excuse::LostMessages, world.plan.wild && before(hold.until)),
-        // An owner that was paused is itself missed, until it is in sync with the others again.
-        (Excuse::LeaseExtended, was_paused && before(end + RECOVERY)),
+    let is_exempt = world.try_exemptions(&[
         (
-            Excuse::LeaseExtended,
+            Exemption::LostMessages,
+            world.plan.wild && before(hold.until),
+        ),
+        // An owner that was paused is itself missed, until it is in sync with the others again.
+        (
+            Exemption::LeaseExtended,
+            was_paused && before(end + RECOVERY),
+        ),
+        (
+            Exemption::LeaseExtended,
             missed_member && hold.length > 0 && before(hold.until.min(recovered) + kind.lease()),
         ),
         // The client may first turn to a member that was lost shortly before its lease began.
         (
-            Excuse::LeaseExtended,
+            Exemption::LeaseExtended,
             hold.length > 0 && before(last_loss.min(hold.until) + WorstCase::NodeLost.bound(kind)),
         ),
         (
-            Excuse::LeaseBeganLate,
+            Exemption::LeaseBeganLate,
             has_other_fault && hold.length > 0 && before(recovered + hold.length),
         ),
         (
-            Excuse::OwnerUnreachable,
+            Exemption::OwnerUnreachable,
             missed_close && before(recovered + WorstCase::NodeLost.bound(kind)),
         ),
         (
-            Excuse::NoQuorum,
+            Exemption::NoQuorum,
             is_unconfirmed && before(recovered + WITHOUT_QUORUM),
         ),
         (
-            Excuse::CutOff,
+            Exemption::CutOff,
             hold.length > 0
                 && has_lease_begun
                 && (is_cut_off || was_evacuating)
                 && before(recovered + WorstCase::CutOff.bound(kind)),
         ),
     ]);
-    (!is_excused).then_some(late)
+    (!is_exempt).then_some(late)
 }
 
 /// Whether a fault since `end`, other than the loss of `owner`, may have delayed the lease at
@@ -229,7 +235,7 @@ fn was_partitioned(world: &World, moment: Micros) -> bool {
 }
 
 /// By how much `host` is late if it still shows `entry`, whose last heartbeat was at `last`. `None`
-/// if it is in time or excused.
+/// if it is in time or exempt.
 pub fn overdue_after_heartbeat(
     world: &World,
     host: usize,
@@ -259,26 +265,26 @@ pub fn overdue_after_heartbeat(
 
     let taken_over = last.max(oracle.disturbed_at) + TAKEOVER;
     let within = |limit: Micros| now <= taken_over + limit + MARGIN;
-    let is_excused = world.try_excuses(&[
+    let is_exempt = world.try_exemptions(&[
         (
-            Excuse::HeartbeatLease,
+            Exemption::HeartbeatLease,
             (was_silent || were_most_down) && within(HEARTBEAT_LEASE),
         ),
-        (Excuse::HttpTakeover, missed_member && within(timeout)),
+        (Exemption::HttpTakeover, missed_member && within(timeout)),
         (
-            Excuse::LostMessages,
+            Exemption::LostMessages,
             world.plan.wild && within(HEARTBEAT_LEASE),
         ),
         (
-            Excuse::NoQuorum,
+            Exemption::NoQuorum,
             is_unconfirmed && within(WITHOUT_QUORUM + timeout),
         ),
         (
-            Excuse::HeartbeatLeaseAlone,
+            Exemption::HeartbeatLeaseAlone,
             is_unconfirmed
                 && (was_silent || were_most_down)
                 && within(WITHOUT_QUORUM + HEARTBEAT_LEASE),
         ),
     ]);
-    (!is_excused).then_some(late)
+    (!is_exempt).then_some(late)
 }

@@ -6,7 +6,7 @@ use roster_model::ClientId;
 use crate::{
     client::Link,
     event::{MILLI, Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     host::Entry,
     oracle::{Connection, RECOVERY},
     properties::{Views, deadlines, settles},
@@ -141,14 +141,15 @@ fn replaced(
     };
     let could_hear = (0..world.hosts.len()).any(|relay| works(host, relay) && works(relay, owner));
 
-    let excuses = [
-        (Excuse::OwnerUnreachable, !could_hear),
-        (Excuse::TwinConnections, !is_single),
-        (Excuse::PredecessorUnknown, !known),
-        (Excuse::LeaseBeganLate, !could_end),
-        (Excuse::ClockJumped, oracle.clocks_set_at != 0),
+    let exemptions = [
+        (Exemption::OwnerUnreachable, !could_hear),
+        (Exemption::TwinConnections, !is_single),
+        (Exemption::PredecessorUnknown, !known),
+        (Exemption::LeaseBeganLate, !could_end),
+        (Exemption::ClockJumped, oracle.clocks_set_at != 0),
     ];
-    let late = done && world.now - publishing.withdrawn? > bound && !world.try_excuses(&excuses);
+    let late =
+        done && world.now - publishing.withdrawn? > bound && !world.try_exemptions(&exemptions);
     late.then(|| {
         format!(
             "{entry:?} was lost, registered again, and withdrawn {} µs ago",
@@ -225,8 +226,8 @@ fn withdrawn(
         settles(world)
     };
     let had_path = well.is_some_and(|well| well > bound || host == connection.host);
-    let late =
-        world.now - since > bound && !world.try_excuses(&[(Excuse::OwnerUnreachable, !had_path)]);
+    let late = world.now - since > bound
+        && !world.try_exemptions(&[(Exemption::OwnerUnreachable, !had_path)]);
     late.then(|| {
         format!(
             "{entry:?} was withdrawn {} s ago",

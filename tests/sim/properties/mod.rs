@@ -31,7 +31,7 @@ pub use written::check as written;
 use crate::{
     client::Held,
     event::{List, Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     host::Entry,
     plan::Theme,
     world::World,
@@ -56,7 +56,7 @@ pub struct Views(pub Vec<Option<Vec<Vec<Entry>>>>);
 #[derive(Clone, Copy, Debug)]
 struct Expiry {
     at: Micros,
-    excuse: Excuse,
+    exemption: Exemption,
 }
 
 /// Slow checks run only every fifth time.

@@ -1,6 +1,6 @@
 //! Property 10: some time after all faults have ended, each client knows which services exist.
 
-use crate::{excuse::Excuse, names::shown, world::World};
+use crate::{exemption::Exemption, names::shown, world::World};
 
 pub fn check(world: &mut World) {
     for host in 0..world.hosts.len() {
@@ -17,7 +17,7 @@ pub fn check(world: &mut World) {
         let late = sessions
             .filter(|session| session.names != names)
             .find(|session| {
-                !world.try_excuses(&[(Excuse::SubscriberMute, !answers(session.client))])
+                !world.try_exemptions(&[(Exemption::SubscriberMute, !answers(session.client))])
             });
         if let Some(session) = late {
             let what = format!(

@@ -10,7 +10,7 @@ use roster_model::ClientId;
 use crate::{
     client::{Client, Content, Held, Link, entries},
     event::{List, MILLI, Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     host::{DUTY_PERIOD, Entry},
     oracle::RECOVERY,
     properties::{Expiry, Views, last_news, settles, suspected},
@@ -50,9 +50,9 @@ impl Shown {
     }
 
     /// Why the instance may be missing now, if it may.
-    fn excuse(&self, now: Micros) -> Option<Excuse> {
+    fn exemption(&self, now: Micros) -> Option<Exemption> {
         let expiry = self.expiry?;
-        (expiry.at <= now).then_some(expiry.excuse)
+        (expiry.at <= now).then_some(expiry.exemption)
     }
 }
 
@@ -155,7 +155,7 @@ fn update_claim(world: &World, client: usize, service: u8, host: usize, shown: &
     if world.now >= lease_end {
         shown.limit(Expiry {
             at: lease_end,
-            excuse: Excuse::LeaseRanOut,
+            exemption: Exemption::LeaseRanOut,
         });
     }
     true
@@ -187,8 +187,8 @@ fn check_instance(
     let wanted = publishing.wanted.as_ref().filter(|_| publisher.alive)?;
     let shown = shows(view, client, wanted);
     if !shown && let Some(claim) = claims.remove(&(client, service, host)) {
-        let excuse = claim.excuse(world.now);
-        if !excuse.is_some_and(|excuse| world.excuse(excuse)) {
+        let exemption = claim.exemption(world.now);
+        if !exemption.is_some_and(|exemption| world.exemption(exemption)) {
             return Some(format!("{claim:?} vanished"));
         }
     }
@@ -209,7 +209,7 @@ fn check_instance(
         let calm = world.oracle.is_whole()
             && world.oracle.members[host]
             && world.now.saturating_sub(quiet_since) > 40 * SECOND;
-        if world.try_excuses(&[(Excuse::HttpClientUnsettled, !calm)]) {
+        if world.try_exemptions(&[(Exemption::HttpClientUnsettled, !calm)]) {
             return None;
         }
         return Some(format!("revision {revision} beats and is not shown"));
@@ -233,7 +233,7 @@ fn check_instance(
     if shown && view.iter().any(own) {
         let was_stored = claims
             .get(&(client, service, host))
-            .filter(|old| old.excuse(world.now).is_none())
+            .filter(|old| old.exemption(world.now).is_none())
             .is_some_and(|old| old.connection == connection && old.stored.1);
         let is_stored =
             was_stored || (world.hosts[owner].paused == 0 && at + 2 * DUTY_PERIOD < world.now);
@@ -269,7 +269,7 @@ fn check_overdue(
     let shown = shows(view, client, wanted);
     if !shown
         && is_known_by_another(world, owner, host, at, publisher.kind.lease())
-        && !world.try_excuses(&[(Excuse::LostMessages, world.plan.wild)])
+        && !world.try_exemptions(&[(Exemption::LostMessages, world.plan.wild)])
     {
         return Some(format!(
             "revision {revision} is at host {owner}, and another could tell this node since it \
@@ -285,11 +285,11 @@ fn check_overdue(
     // wrong. It hides this one until its lease ends.
     let same = |entry: &Entry| entry.revision == revision && at_own_address(entry, client, wanted);
     let is_current = shown && view.iter().any(same);
-    let excuses = [
-        (Excuse::SharedAddress, shown && wanted.shared),
-        (Excuse::OwnerUnreachable, !had_path),
+    let exemptions = [
+        (Exemption::SharedAddress, shown && wanted.shared),
+        (Exemption::OwnerUnreachable, !had_path),
     ];
-    if is_due && !is_current && !world.try_excuses(&excuses) {
+    if is_due && !is_current && !world.try_exemptions(&exemptions) {
         return Some(format!(
             "revision {revision}, confirmed {} ms ago at host {owner}, is not shown",
             age / 1_000
@@ -301,7 +301,7 @@ fn check_overdue(
     let before = well.is_some()
         && at + settles(world) < began
         && world.oracle.reachable_since(owner, host) + settles(world) < began;
-    (before && !shown && !world.try_excuses(&[(Excuse::LostMessages, world.plan.wild)]))
+    (before && !shown && !world.try_exemptions(&[(Exemption::LostMessages, world.plan.wild)]))
         .then(|| format!("revision {revision} was there before this node began, at host {owner}"))
 }
 
@@ -379,7 +379,8 @@ pub fn kept_by_subscriber(
             };
             let address = content.addresses(client.number).find(lost)?;
             if may_be_suspected(world, client, list.service, content)
-                || world.try_excuses(&[(Excuse::LeaseRanOut, has_missed_lease(world, client))])
+                || world
+                    .try_exemptions(&[(Exemption::LeaseRanOut, has_missed_lease(world, client))])
             {
                 return None;
             }

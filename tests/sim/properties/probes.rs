@@ -4,7 +4,7 @@
 use crate::{
     databases::{self, DATABASES, INTERVAL},
     event::{MILLI, Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     network::OVERTAKEN,
     oracle::RECOVERY,
     properties::{Views, follow_one_clock, settles},
@@ -30,9 +30,9 @@ pub fn probed(world: &mut World, host: usize, port: u16) {
     // The times of probes follow the hybrid clock, which jumps when all nodes have restarted.
     let have_all_restarted = world.oracle.began.iter().all(|began| *began > before);
     let is_unsettled = have_all_restarted || !nodes_agree(world);
-    let excuses = [(Excuse::ProberUnsettled, is_unsettled)];
+    let exemptions = [(Exemption::ProberUnsettled, is_unsettled)];
     // Nodes count whole milliseconds.
-    if now - before + SLACK + MILLI < INTERVAL && !world.try_excuses(&excuses) {
+    if now - before + SLACK + MILLI < INTERVAL && !world.try_exemptions(&exemptions) {
         let pause = (now - before) as f64 / SECOND as f64;
         world.fail(
             "probes",
@@ -111,7 +111,7 @@ pub fn check(world: &mut World, views: &Views, at_end: bool) {
             return;
         }
         if last.is_some_and(|(at, _)| world.now > at + PAUSE) {
-            world.excuse(Excuse::ProberUnsettled);
+            world.exemption(Exemption::ProberUnsettled);
         }
     }
     if at_end {

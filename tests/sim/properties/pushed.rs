@@ -10,7 +10,7 @@ use roster_model::{Cause, EventKind, Millis};
 use crate::{
     client::Link,
     event::{Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     properties::can_follow,
     service,
     world::World,
@@ -101,10 +101,10 @@ impl Pushed {
                 let is_withheld = !shown.contains(r#""healthy":true"#)
                     && world.oracle.was_cut_off(host, world.now - SOON)
                     && has_timed_out(world, host, *service);
-                if world.try_excuses(&[
-                    (Excuse::ClockOutOfReach, is_out_of_reach),
-                    (Excuse::SubscriberMute, was_mute),
-                    (Excuse::EmptyListWithheld, is_withheld),
+                if world.try_exemptions(&[
+                    (Exemption::ClockOutOfReach, is_out_of_reach),
+                    (Exemption::SubscriberMute, was_mute),
+                    (Exemption::EmptyListWithheld, is_withheld),
                 ]) {
                     continue;
                 }

@@ -5,7 +5,7 @@
 use crate::{
     client::Client,
     event::{Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     host::Entry,
     properties::Views,
     world::World,
@@ -33,8 +33,8 @@ pub fn check(world: &mut World, views: &Views) {
     }
 }
 
-/// An address that a client published on this host, and that `view` lacks without an excuse after
-/// the host's restart.
+/// An address that a client published on this host, and that `view` lacks without an exemption
+/// after the host's restart.
 fn missing_address(
     world: &World,
     client: &Client,
@@ -83,11 +83,11 @@ fn missing_address(
     };
     let was_reachable = others.clone().filter(was_reachable).count() * 2 >= others.count();
 
-    let is_excused = world.try_excuses(&[
-        (Excuse::DiskLost, !has_disk),
-        (Excuse::NotYetStored, at.max(answered) + KEPT >= left_at),
-        (Excuse::LeaseRanOut, !was_reachable),
-        (Excuse::ClockJumped, !clocks),
+    let is_exempt = world.try_exemptions(&[
+        (Exemption::DiskLost, !has_disk),
+        (Exemption::NotYetStored, at.max(answered) + KEPT >= left_at),
+        (Exemption::LeaseRanOut, !was_reachable),
+        (Exemption::ClockJumped, !clocks),
     ]);
-    (!is_excused).then_some(missing)
+    (!is_exempt).then_some(missing)
 }

@@ -5,7 +5,7 @@ use roster_model::Millis;
 
 use crate::{
     event::MILLI,
-    excuse::Excuse,
+    exemption::Exemption,
     properties::{can_follow, settles},
     world::World,
 };
@@ -56,15 +56,15 @@ pub fn dropped(
             .trouble(from, to, now)
             .is_some_and(|trouble| oracle.began[to] + trouble > now);
 
-    if !world.try_excuses(&[
+    if !world.try_exemptions(&[
         (
-            Excuse::ClockOutOfReach,
+            Exemption::ClockOutOfReach,
             has_forgotten || !can_follow(world, held),
         ),
-        (Excuse::SubscriberOvertook, is_overtaking),
-        (Excuse::ClockJumped, has_jumped),
+        (Exemption::SubscriberOvertook, is_overtaking),
+        (Exemption::ClockJumped, has_jumped),
         (
-            Excuse::ClockNotReceived,
+            Exemption::ClockNotReceived,
             were_apart || never_reached || missed_restart,
         ),
     ]) {

@@ -9,7 +9,7 @@ use roster_engine::registry::Selection;
 use crate::{
     client::{Kind, entries},
     event::{Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     host::Entry,
     oracle::{Connection, HARMLESS_PAUSE},
     properties::{Views, settles},
@@ -115,14 +115,14 @@ fn is_wrongly_unhealthy(world: &World, host: usize, connection: &Connection) -> 
     {
         return false;
     }
-    // No fault of any node excuses the suspicion of a client that has always answered.
+    // No fault of any node justifies the suspicion of a client that has always answered.
     let Some(recovered) = connection.recovered else {
         return true;
     };
 
     let deadline = recovered + HEALTHY_WITHIN + replication_delay(world, host, connection);
     let was_disturbed = was_disturbed(world, host, connection, recovered);
-    world.now > deadline && !world.try_excuses(&[(Excuse::OwnerUnreachable, was_disturbed)])
+    world.now > deadline && !world.try_exemptions(&[(Exemption::OwnerUnreachable, was_disturbed)])
 }
 
 fn is_wrongly_healthy(
@@ -152,12 +152,12 @@ fn is_wrongly_healthy(
     let silent_neighbours = world.oracle.connections.values().filter(|other| {
         other.owner == connection.owner && other.last_silent + UNHEALTHY_WITHIN > since
     });
-    !world.try_excuses(&[
-        (Excuse::SuspicionLimit, is_at_limit),
-        (Excuse::SuspicionDamped, connection.recovered.is_some()),
-        (Excuse::SilentTogether, silent_neighbours.count() > 1),
+    !world.try_exemptions(&[
+        (Exemption::SuspicionLimit, is_at_limit),
+        (Exemption::SuspicionDamped, connection.recovered.is_some()),
+        (Exemption::SilentTogether, silent_neighbours.count() > 1),
         (
-            Excuse::OwnerUnreachable,
+            Exemption::OwnerUnreachable,
             was_disturbed(world, host, connection, since),
         ),
     ])

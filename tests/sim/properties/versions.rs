@@ -12,7 +12,7 @@ use roster_model::{ClientId, PublicationId, PublicationState, Version, limits};
 use crate::{
     SERVICES,
     event::{MILLI, Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     oracle::Connection,
     publication,
     world::World,
@@ -81,8 +81,8 @@ impl Versions {
             // the publication is gone.
             if let Some(owner) = owner
                 && state.version > owner.version
-                && !world.try_excuses(&[(
-                    Excuse::ForgottenRemoval,
+                && !world.try_exemptions(&[(
+                    Exemption::ForgottenRemoval,
                     has_made_up_version(owner) && state.publication.is_none(),
                 )])
             {
@@ -130,7 +130,7 @@ impl Versions {
         // A host that has forgotten a removal may hear of an older one. An older registration
         // would be a ghost.
         let is_older_removal = is_older && is_gone && self.forgotten.contains(&key);
-        if world.try_excuses(&[(Excuse::ForgottenRemoval, is_older_removal)]) {
+        if world.try_exemptions(&[(Exemption::ForgottenRemoval, is_older_removal)]) {
             return None;
         }
 
@@ -139,7 +139,8 @@ impl Versions {
         self.newest.insert(key, (state.version, since, is_gone));
 
         let is_made_up = was_gone && is_gone && has_made_up_version(state);
-        (is_older && !world.try_excuses(&[(Excuse::ForgottenRemoval, is_made_up)])).then_some(last)
+        (is_older && !world.try_exemptions(&[(Exemption::ForgottenRemoval, is_made_up)]))
+            .then_some(last)
     }
 }
 

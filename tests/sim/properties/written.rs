@@ -3,8 +3,8 @@
 use roster_model::ClientId;
 
 use crate::{
-    event::Request, excuse::Excuse, forwarding::address_id, properties::continuity::are_concurrent,
-    world::World,
+    event::Request, exemption::Exemption, forwarding::address_id,
+    properties::continuity::are_concurrent, world::World,
 };
 
 pub fn check(world: &mut World, host: usize, id: &ClientId, request: &Request) {
@@ -28,9 +28,9 @@ pub fn check(world: &mut World, host: usize, id: &ClientId, request: &Request) {
     let is_concurrent = over_http.is_some_and(|client| {
         own.any(|entry| are_concurrent(world, client, [entry.revision, *revision]))
     });
-    if !world.try_excuses(&[
-        (Excuse::SharedAddress, *shared),
-        (Excuse::ConcurrentWrites, is_concurrent),
+    if !world.try_exemptions(&[
+        (Exemption::SharedAddress, *shared),
+        (Exemption::ConcurrentWrites, is_concurrent),
     ]) {
         let what = format!(
             "host {host}, service {service}: {id} published revision {revision} and reads {view:?}"

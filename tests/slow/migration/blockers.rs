@@ -1,4 +1,4 @@
-//! What refuses the last steps, and sources that are clusters, are old, or turn out to be Roster
+//! What rejects the last steps, and sources that are clusters, are old, or turn out to be Roster
 //! itself.
 
 use serde_json::{Value, json};
@@ -25,17 +25,17 @@ async fn finish_names_what_only_nacos_has() {
                 state.set_tag("app", tag, runs);
             }
         });
-        cli.refused(
+        cli.rejected(
             "migrate finish --waive gray-releases",
             ":mapping: it was changed in Nacos",
         )
         .await;
-        cli.refused(
+        cli.rejected(
             "migrate finish --waive configs",
             "gray release tag_blue cannot move",
         )
         .await;
-        cli.refused(
+        cli.rejected(
             "migrate finish --waive everything",
             "the blockers are clients,",
         )
@@ -47,7 +47,7 @@ async fn finish_names_what_only_nacos_has() {
 
         cli.ok("migrate switch-config --back", &[]).await;
         cli.set_config("app --gray-tag blue", "other").await;
-        cli.refused("migrate finish", "tag_blue").await;
+        cli.rejected("migrate finish", "tag_blue").await;
         cli.set_config("app --gray-tag blue", "trial").await;
         cli.until("migrate finish", "finished").await;
         cli.ok("config get mapping", &["by Dubbo"]).await;
@@ -73,7 +73,7 @@ async fn finish_names_the_agents_whose_cards_are_not_in_configs() {
             let warning = "the agent lost in the namespace public cannot move";
             cli.ok("migrate start URL", &[]).await;
             cli.status_says(warning).await;
-            cli.refused("migrate finish", warning).await;
+            cli.rejected("migrate finish", warning).await;
 
             nacos.state().agents.pop();
             cli.until("migrate finish", "finished").await;
@@ -93,7 +93,7 @@ async fn a_beta_that_waits_for_its_config_blocks_finish() {
         nacos
             .state()
             .publish("app", "trial", &json!({"betaIps": "127.9.9.9"}));
-        cli.refused("migrate finish", "its beta has changed in Nacos")
+        cli.rejected("migrate finish", "its beta has changed in Nacos")
             .await;
         cli.ok("migrate finish --waive gray-releases", &[]).await;
     })
@@ -112,10 +112,10 @@ async fn known_blockers_stay_while_nacos_cannot_be_read() {
             .state()
             .fail("dataId=mapping", usize::MAX, (500, "a broken row"));
         cli.status_says("a broken row").await;
-        cli.refused(finish, ":mapping: it was changed in Nacos")
+        cli.rejected(finish, ":mapping: it was changed in Nacos")
             .await;
         nacos.state().end_member(nacos.port);
-        cli.refused(finish, ":mapping: it was changed in Nacos")
+        cli.rejected(finish, ":mapping: it was changed in Nacos")
             .await;
     })
     .await;
@@ -132,7 +132,7 @@ async fn an_incomplete_list_is_no_comparison() {
             ("=*", (403, ""), "log in as an admin of Nacos"),
         ] {
             nacos.state().fail(request, usize::MAX, answer);
-            cli.refused("migrate finish", why).await;
+            cli.rejected("migrate finish", why).await;
             nacos.state().fail(request, 0, answer);
         }
         cli.ok("migrate finish", &[]).await;
@@ -156,7 +156,7 @@ async fn abort_counts_subscribers_of_one_cluster_and_clients_that_query() {
             let body = json!({"namespace": "public", "groupName": "DEFAULT_GROUP", "serviceName": service,
                 "clusters": cluster, "cluster": cluster, "subscribe": true});
             assert_eq!(client.call(kind, body).await.expect("answered")["resultCode"], 200);
-            cli.refused("migrate abort", &format!("reads public:DEFAULT_GROUP:{service}")).await;
+            cli.rejected("migrate abort", &format!("reads public:DEFAULT_GROUP:{service}")).await;
         }
     })
     .await;
@@ -168,12 +168,12 @@ async fn all_members_are_asked_for_their_clients() {
         let (second, third) = (nacos.add_member().await, nacos.add_member().await);
         nacos.state().set_config_client(Some(third));
         cli.ok("migrate start URL", &["clients on Nacos: 1"]).await;
-        cli.refused("migrate finish", "config-client").await;
+        cli.rejected("migrate finish", "config-client").await;
         cli.ok("migrate start URL URL URL", &["clients on Nacos: 1"])
             .await;
         nacos.state().set_config_client(None);
         nacos.state().end_member(second);
-        cli.refused(
+        cli.rejected(
             "migrate finish --waive clients",
             "has 3 members, and one cannot be asked",
         )
@@ -195,7 +195,7 @@ async fn abort_leaves_no_subscriber_without_providers() {
             cli.ok("migrate start URL", &[]).await;
             let gateway = node.connect(AGENT).await;
             assert_eq!(gateway.subscribe("orders").await, [1].into());
-            cli.refused("migrate abort", "v2.5.1) reads public:DEFAULT_GROUP:orders")
+            cli.rejected("migrate abort", "v2.5.1) reads public:DEFAULT_GROUP:orders")
                 .await;
             drop(gateway);
             node.ok(
@@ -203,7 +203,7 @@ async fn abort_leaves_no_subscriber_without_providers() {
                 "/nacos/v1/ns/instance?serviceName=db&ip=127.0.0.1&port=1&ephemeral=false",
             )
             .await;
-            cli.refused("migrate abort", "roster-data").await;
+            cli.rejected("migrate abort", "roster-data").await;
             cli.until("migrate abort --waive roster-data", "aborted")
                 .await;
         },
@@ -225,7 +225,7 @@ async fn an_address_that_is_pointed_at_roster_is_not_followed() {
             ..cli
         };
         for command in ["migrate finish", "migrate start URL", "site link west URL"] {
-            cli.refused(command, "leads to this cluster itself").await;
+            cli.rejected(command, "leads to this cluster itself").await;
         }
     })
     .await;
@@ -294,7 +294,7 @@ async fn unreadable_betas_are_one_note() {
         cli.ok("migrate start URL", &["differences: 1", "embedded storage"])
             .await;
         cli.ok("migrate switch-config", &[]).await;
-        cli.refused("migrate finish", "unchecked-gray-releases")
+        cli.rejected("migrate finish", "unchecked-gray-releases")
             .await;
         cli.ok("migrate finish --waive unchecked-gray-releases", &[])
             .await;
@@ -351,13 +351,13 @@ async fn old_versions_move_with_their_names_but_without_their_factory_password()
         cli.ok(list, &["roster.origin=nacos"]).await;
 
         // The last step names what it cannot check.
-        cli.refused("migrate finish", "1 instances of Nacos").await;
+        cli.rejected("migrate finish", "1 instances of Nacos").await;
         nacos.state().deregister(CHINESE_SERVICE, 1);
-        cli.refused("migrate finish", "config_info_tag").await;
+        cli.rejected("migrate finish", "config_info_tag").await;
 
         let mut finish = "migrate finish --waive unchecked-gray-releases".to_owned();
         if version == NACOS_2_0 {
-            cli.refused(&finish, "does not list its clients over HTTP")
+            cli.rejected(&finish, "does not list its clients over HTTP")
                 .await;
             finish.push_str(" --waive unchecked-clients");
         }

@@ -28,7 +28,7 @@ async fn the_commands_of_the_runbook_work() {
         });
         let version = nacos.state().version;
         cli.ok(check, &[version, "ephemeral instances: 1"]).await;
-        cli.refused(finish, "no migration runs").await;
+        cli.rejected(finish, "no migration runs").await;
         cli.ok(start, &["nacos: following"]).await;
         cli.until(status, "clients on Nacos: 1\n  127.0.0.1:1#true")
             .await;
@@ -36,8 +36,8 @@ async fn the_commands_of_the_runbook_work() {
         let client = node.connect("Nacos-Java-Client:v2.5.1").await;
         client.register("orders", 2).await;
         cli.until(status, "exported: 1").await;
-        cli.refused(abort, "would vanish from Nacos").await;
-        cli.refused("migrate start URL --read-only", "would vanish from Nacos")
+        cli.rejected(abort, "would vanish from Nacos").await;
+        cli.rejected("migrate start URL --read-only", "would vanish from Nacos")
             .await;
         drop(client);
         cli.until(abort, "aborted").await;
@@ -51,7 +51,7 @@ async fn the_commands_of_the_runbook_work() {
         client.register("orders", 2).await;
         sides.nacos_lists("orders", &[1, 2]).await;
         cli.ok(switch, &[]).await;
-        cli.refused(finish, "clients remain on Nacos").await;
+        cli.rejected(finish, "clients remain on Nacos").await;
         nacos.state().deregister("orders", 1);
         cli.until(finish, "finished").await;
         cli.ok(status, &["no migration runs"]).await;
@@ -69,7 +69,7 @@ async fn a_start_says_what_is_wrong() {
         } = &*sides;
 
         for (source_login, error) in [
-            (format!("nacos:not-{PASSWORD}"), "refuses the login"),
+            (format!("nacos:not-{PASSWORD}"), "rejected the credentials"),
             (format!("reader:{PASSWORD}"), "no permission for"),
             (String::new(), "set ROSTER_SOURCE_LOGIN"),
             (PASSWORD.to_owned(), "user:password"),
@@ -78,7 +78,7 @@ async fn a_start_says_what_is_wrong() {
                 source_login,
                 ..cli.clone()
             };
-            operator.refused("migrate start URL", error).await;
+            operator.rejected("migrate start URL", error).await;
         }
 
         let with_password = format!("http://nacos:{PASSWORD}@127.0.0.1:1");
@@ -88,7 +88,7 @@ async fn a_start_says_what_is_wrong() {
             ("URL/other", "no Nacos"),
             (node.address.as_str(), "is this cluster"),
         ] {
-            cli.refused(&format!("migrate start {address}"), error)
+            cli.rejected(&format!("migrate start {address}"), error)
                 .await;
         }
 
@@ -98,7 +98,7 @@ async fn a_start_says_what_is_wrong() {
             ("2.0.4", "use --read-only"),
         ] {
             nacos.state().version = old_version;
-            cli.refused("migrate start URL", error).await;
+            cli.rejected("migrate start URL", error).await;
         }
         nacos.state().version = version;
 
@@ -106,10 +106,10 @@ async fn a_start_says_what_is_wrong() {
         // A proxy may repeat the token, which no command may print.
         let bad_gateway = (502, "Authorization: Bearer token-of-nacos");
         nacos.state().fail("namespace", 1, bad_gateway);
-        cli.refused("migrate start URL", "502").await;
+        cli.rejected("migrate start URL", "502").await;
 
         nacos.state().fail("/auth/user", usize::MAX, (403, ""));
-        cli.refused("migrate start URL", "--skip-users").await;
+        cli.rejected("migrate start URL", "--skip-users").await;
 
         cli.ok("migrate status", &["no migration runs"]).await;
 
@@ -119,10 +119,10 @@ async fn a_start_says_what_is_wrong() {
             state.register("ledger", json!({"port": 1}));
             state.fail("ledger", usize::MAX, (403, ""));
         });
-        cli.refused("migrate start URL --skip-users", "ledger: no permission")
+        cli.rejected("migrate start URL --skip-users", "ledger: no permission")
             .await;
         for step in ["migrate finish", "migrate abort"] {
-            cli.refused(step, "cannot be compared").await;
+            cli.rejected(step, "cannot be compared").await;
         }
 
         // One reachable address among several is enough.

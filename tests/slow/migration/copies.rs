@@ -187,7 +187,7 @@ async fn a_second_roster_is_a_source() {
     cli.set_config("new", "third").await;
     theirs.until("config get new", "third").await;
     let client = source.connect("Nacos-Go-Client:v2.3.5").await;
-    cli.refused("migrate finish", "Nacos-Go-Client").await;
+    cli.rejected("migrate finish", "Nacos-Go-Client").await;
     drop(client);
     cli.until("migrate finish", "finished").await;
 }
@@ -213,17 +213,16 @@ async fn other_values_stay_until_overwrite() {
         )
         .await;
         cli.set_config("b", "ours").await;
-        cli.ok("config remove c", &[]).await;
+        cli.ok("config delete c", &[]).await;
         nacos.state().remove("b");
         nacos.state().publish("c", "newer", PLAIN);
         cli.status_says(":b: it is different in Roster").await;
         cli.status_says(":c: it was removed in Roster").await;
         cli.ok("config get a", &["ours"]).await;
         cli.ok("config get b", &["ours"]).await;
-        cli.refused("migrate switch-config", "3 configs are not the same")
+        cli.rejected("migrate switch-config", "3 configs differ")
             .await;
-        cli.refused("migrate finish", "3 configs are not the same")
-            .await;
+        cli.rejected("migrate finish", "3 configs differ").await;
         cli.ok("migrate start URL --overwrite", &[]).await;
         for (name, content) in [("a", "theirs"), ("c", "newer"), ("own", "ours")] {
             cli.ok(&format!("config get {name}"), &[content]).await;
@@ -308,7 +307,7 @@ async fn configs_change_their_direction() {
         );
         cli.set_config("old --gray-ips 127.9.9.9", "trial").await;
         eventually("the beta arrives", async || nacos.state().betas.len() == 1).await;
-        cli.ok("config remove old", &[]).await;
+        cli.ok("config delete old", &[]).await;
         arrives("old", Value::Null).await;
         eventually("the beta ends", async || nacos.state().betas.is_empty()).await;
         cli.set_config("lone --gray-ips 127.9.9.9", "trial").await;
@@ -322,8 +321,7 @@ async fn configs_change_their_direction() {
             .await;
         sides.rests().await;
         cli.ok("config get app", &["second"]).await;
-        cli.refused("migrate finish", "1 configs are not the same")
-            .await;
+        cli.rejected("migrate finish", "1 configs differ").await;
         cli.set_config("app", "third").await;
         arrives("app", json!("third")).await;
         cli.status_says("differences: 0").await;

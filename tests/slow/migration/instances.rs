@@ -168,7 +168,7 @@ async fn a_client_moves_and_returns(sides: &Sides) {
 }
 
 #[tokio::test]
-async fn a_refused_instance_does_not_block_its_service() {
+async fn a_rejected_instance_does_not_block_its_service() {
     with_both_versions(&[], async |sides| {
         let (Sides { nacos, cli, .. }, client) = (&*sides, sides.node.connect(AGENT).await);
         nacos.state().service("db").is_persistent = true;
@@ -180,7 +180,7 @@ async fn a_refused_instance_does_not_block_its_service() {
         cli.ok(
             "migrate start URL",
             &[
-                "Nacos refuses the instance 127.0.0.1:3",
+                "Nacos rejected the instance 127.0.0.1:3",
                 "exceed 1024",
                 "is persistent service",
             ],
@@ -242,7 +242,7 @@ async fn silence_is_not_absence() {
         cli.status_says("Server is starting").await;
         cli.until("doctor", "the list of nacos is stale").await;
         eventually("the metric is set", &is_stale).await;
-        cli.refused("migrate finish", "clients may remain").await;
+        cli.rejected("migrate finish", "clients may remain").await;
         nacos.state().is_starting = false;
         nacos.state().register("orders", json!({"port": 1}));
         sides.nacos_lists("orders", &[1, 3]).await;

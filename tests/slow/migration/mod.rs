@@ -75,7 +75,7 @@ impl Operator {
         );
     }
 
-    async fn refused(&self, words: &str, text: &str) {
+    async fn rejected(&self, words: &str, text: &str) {
         let (succeeded, said) = self.run(words).await;
         assert!(
             !succeeded && said.contains(text),

@@ -158,11 +158,11 @@ async fn exports_that_do_not_arrive_are_reported_and_move() {
         nacos.state().cut_off(member).is_noticed = false;
         provider.register("bills", 2).await;
         nacos.wait_for("self", 15).await;
-        cli.status_says("lacks instances that Roster has registered")
+        cli.status_says("is missing instances that Roster has registered")
             .await;
         cli.ok("migrate status", &["exported: not confirmed"]).await;
         assert_ne!(cli.status().await["state"], "following");
-        cli.until("doctor", "lacks instances").await;
+        cli.until("doctor", "is missing instances").await;
 
         nacos.state().fail("ServerCheckRequest", 0, (300, "busy"));
         peers_list(nacos, member, "bills", &[2]).await;
@@ -299,7 +299,7 @@ async fn a_working_balancer_is_replaced_only_by_its_own_members() {
 
             let other = ScriptedNacos::start("2.5.1").await;
             Operator::new(node, other.port)
-                .refused("migrate start URL", "finish or abort it")
+                .rejected("migrate start URL", "finish or abort it")
                 .await;
             cli.ok("migrate start URL", &["nacos: following"]).await;
         },

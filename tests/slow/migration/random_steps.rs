@@ -74,7 +74,7 @@ impl<'a> Walk<'a> {
             (Side::Nacos, None) => nacos.state().remove(name),
             (Side::Roster, Some(content)) => cli.set_config(name, content).await,
             (Side::Roster, None) => {
-                cli.ok(&format!("config remove {name} --ignore-not-found"), &[])
+                cli.ok(&format!("config delete {name} --ignore-not-found"), &[])
                     .await;
             }
         }
@@ -168,7 +168,7 @@ impl<'a> Walk<'a> {
         false
     }
 
-    /// Runs a step. The error is the refusal, with its blockers. If the step has ended the
+    /// Runs a step. The error is the rejection, with its blockers. If the step has ended the
     /// migration, nothing may be lost.
     async fn step(&self, step: &str) -> Result<(), String> {
         let Sides {
@@ -226,8 +226,8 @@ impl<'a> Walk<'a> {
     /// Repeats a step until its blockers are gone.
     async fn step_when_unblocked(&self, step: &str) {
         let end = Instant::now() + DEADLINE;
-        while let Err(refusal) = self.step(step).await {
-            assert!(Instant::now() < end, "{}: {refusal}", self.log);
+        while let Err(rejection) = self.step(step).await {
+            assert!(Instant::now() < end, "{}: {rejection}", self.log);
             sleep(POLL_PAUSE).await;
         }
     }

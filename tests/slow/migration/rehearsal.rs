@@ -192,7 +192,7 @@ impl Consumer {
     }
 
     /// Ends the calls and the subscription. Dropping the consumer is not enough: the Rust SDK keeps
-    /// its connection open, and `migrate abort` refuses while a subscriber would lose all its
+    /// its connection open, and `migrate abort` rejects while a subscriber would lose all its
     /// instances.
     async fn stop(mut self) {
         self.task.shutdown().await;

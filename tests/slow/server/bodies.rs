@@ -128,7 +128,7 @@ impl Scene {
             .expect("the node accepts");
         let (mut read, mut write) = socket.split();
         let sending = async {
-            // The node may refuse the request before all is sent.
+            // The node may reject the request before all is sent.
             let _ = write.write_all(&[head.as_bytes(), body].concat()).await;
             std::future::pending::<()>().await;
         };
@@ -272,7 +272,7 @@ fn filled(start: &str, element: &str, end: &str, bytes: usize) -> String {
 }
 
 /// The largest bodies for a route: one long text, and many tiny objects. A large body of these is
-/// refused unparsed, so there is also one that the node still parses.
+/// rejected unparsed, so there is also one that the node still parses.
 fn large_bodies(target: &Target) -> Vec<String> {
     const STILL_PARSED_BYTES: usize = 512 * 1024;
 
@@ -359,8 +359,8 @@ async fn no_body_for_any_route_or_request_type_takes_the_memory_of_a_node() {
                 .get_or_insert_default()
                 .headers
                 .extend(headers);
-            let refusal = session.client.unary(request).await.expect_err("refused");
-            assert_eq!(refusal.code(), Code::ResourceExhausted);
+            let rejection = session.client.unary(request).await.expect_err("rejected");
+            assert_eq!(rejection.code(), Code::ResourceExhausted);
             scene.check_memory(&format!("{caller}, {kind:?}"));
         }
     }
@@ -454,9 +454,9 @@ async fn the_largest_plan_import_restore_and_batch_work() {
     let config = json!({"dataId": "a", "content": "x".repeat(limits::CONFIG_BYTES)});
     scene.post("/roster/v1/configs/content", &config).await;
     let backup = scene.data.path().join("backup");
-    scene.run(&["cluster", "backup", path(&backup)]);
+    scene.run(&["backup", "create", path(&backup)]);
     let empty = Scene::new().await;
-    let restore = ["cluster", "restore-namespace", path(&backup), "public"];
+    let restore = ["backup", "restore-namespace", path(&backup), "public"];
     empty.run(&[&restore[..], &["--yes"]].concat());
     let target = format!("/roster/v1/configs?accessToken={}", empty.admin);
     let listed = empty.node.ok("GET", &target).await;

@@ -77,12 +77,12 @@ fn the_recordings_do_not_contradict_themselves() {
         for (place, answer) in answers {
             same.answer(&case, &place, answer, answer);
             let status = if answer.status == 418 { 200 } else { 418 };
-            let refused = Answer {
+            let rejected = Answer {
                 status,
                 body_kind: "empty".into(),
                 ..Answer::default()
             };
-            other.answer(&case, &place, answer, &refused);
+            other.answer(&case, &place, answer, &rejected);
         }
         assert_eq!(same.degree(), Degree::Exact, "{}", case.id);
         assert_eq!(other.degree(), Degree::None, "{}", case.id);

@@ -248,7 +248,10 @@ async fn the_documented_fleet_with_long_polls_meets_no_rejection() {
     let fleet = scene.flood(&request, 4_700, 1).await;
     scene.assert_contained("stream-memory", "user tenant").await;
     assert_eq!(fleet.iter().filter(|poll| !poll.is_closed()).count(), 4_700);
-    assert_eq!(scene.metric("roster_refused_messages_total", "").await, 0.0);
+    assert_eq!(
+        scene.metric("roster_rejected_messages_total", "").await,
+        0.0
+    );
 }
 
 /// The storage, the config history and the list of failed logins, in one cluster to save time.
@@ -306,8 +309,8 @@ async fn full_records_harm_no_other_tenant() {
             .await;
         assert_eq!(answer.0, 403);
     }
-    let refusals = read(node, "/roster/v1/access/refusals", admin).await;
-    assert!(refusals.contains("user nacos"), "the guesses are listed");
+    let rejections = read(node, "/roster/v1/access/rejections", admin).await;
+    assert!(rejections.contains("user nacos"), "the guesses are listed");
 
     scene.assert_serving("full records").await;
 }
@@ -324,7 +327,10 @@ async fn three_hundred_applications_start_at_once_behind_one_address() {
     };
     let _applications = join_all((0..300).map(start)).await;
     assert_eq!(scene.metric("roster_shed_connections_total", "").await, 0.0);
-    assert_eq!(scene.metric("roster_refused_messages_total", "").await, 0.0);
+    assert_eq!(
+        scene.metric("roster_rejected_messages_total", "").await,
+        0.0
+    );
 }
 
 /// All providers have the same address, as behind a proxy.
@@ -351,7 +357,7 @@ async fn a_zone_outage_of_one_tenant_is_recognized_and_hides_no_frozen_provider_
     }
     let frozen = silent_provider("10.0.1.1", &scene.tenant).await;
 
-    // The node must hear somebody, or it would doubt its own network.
+    // The node must hear somebody, or it would suspect its own network.
     let consumer = Session::connect(scene.node()).await;
     let suspicions = async || {
         call_signed(&consumer, "HealthCheckRequest", &"{}", &scene.admin).await;

@@ -75,7 +75,7 @@ async fn use_node(node: &EmbeddedNode) {
 }
 
 #[tokio::test]
-async fn zero_and_the_largest_value_of_each_setting_work_or_are_refused() {
+async fn zero_and_the_largest_value_of_each_setting_work_or_are_rejected() {
     let (command, mut tried) = (command(), 0);
     let flags = command
         .get_arguments()

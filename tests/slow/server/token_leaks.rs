@@ -135,7 +135,7 @@ impl Scene {
     }
 
     /// Opens a gRPC stream with a token under all names in its metadata. Neither its first message
-    /// nor its refusal may have a token. `None` if it is refused.
+    /// nor its rejection may have a token. `None` if it is rejected.
     async fn open_stream<I: Message + 'static, O: Message + Default + 'static>(
         &self,
         path: &str,
@@ -183,7 +183,7 @@ impl Scene {
     async fn finish(mut self, operation: &str) {
         for path in [
             "/roster/v1/access/audit",
-            "/roster/v1/access/refusals",
+            "/roster/v1/access/rejections",
             "/roster/v1/doctor",
             "/nacos/v2/core/loader/current",
             "/metrics",
@@ -274,7 +274,7 @@ fn requests_with(operation: &Described, token: &str) -> [HttpRequest; 7] {
 
     [
         example(&encoded(&pairs)),
-        // Roster's own API refuses the other names.
+        // Roster's own API rejects the other names.
         example(&encoded(&pairs[..1])).headers(&pairs[1..]),
         example("").headers(&[("Authorization", &format!("Basic {}", basic(token)))]),
         example("").headers(&[
@@ -292,7 +292,7 @@ fn requests_with(operation: &Described, token: &str) -> [HttpRequest; 7] {
 async fn no_http_request_leaves_its_token_anywhere() {
     let scene = Scene::start().await;
     for (number, operation) in operations().await.iter().enumerate() {
-        let [admin, refused @ ..] = scene.tokens(&operation.key);
+        let [admin, rejected @ ..] = scene.tokens(&operation.key);
         // A read is not audited, so the two requests with the token in the query suffice.
         let count = if operation.method == "get" {
             2
@@ -303,8 +303,8 @@ async fn no_http_request_leaves_its_token_anywhere() {
             scene.send(request).await;
         }
 
-        // All operations share the code that refuses, so each tries one combination.
-        let requests = requests_with(operation, &refused[number % refused.len()]);
+        // All operations share the code that rejects, so each tries one combination.
+        let requests = requests_with(operation, &rejected[number % rejected.len()]);
         scene.send(&requests[number % requests.len()]).await;
     }
     scene.finish("updateInstance").await;

@@ -36,9 +36,10 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         ("doctor", "server") => Reference("", "127.0.0.1:1"),
         _ if CONNECTION.contains(&argument) => Free(""),
 
-        ("namespace add" | "user add" | "user reset-admin", "id" | "name")
-        | ("cluster backup" | "config export", "file")
-        | ("cluster restore", "data")
+        ("namespace create" | "user create" | "user reset-admin", "id" | "name")
+        | ("backup create" | "config export", "file")
+        | ("backup restore", "data")
+        | ("role create", "role")
         | ("site link", "site")
         | ("config set", "gray_tag")
         | ("service check" | "login", "user") => Free("new"),
@@ -54,12 +55,12 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "action") => Free("r"),
         (_, "policy") => Free("local"),
 
-        (_, "namespace") | ("namespace remove", "id") => Name("prod"),
+        (_, "namespace") | ("namespace delete", "id") => Name("prod"),
         (_, "group") => Name("SHOP"),
         (_, "service") | ("explain", "what") => Name("cart"),
         (_, "cluster" | "clusters") => Name("west"),
         (_, "data_id") => Name("orders.yaml"),
-        (_, "user") | ("user set-password" | "user remove", "name") => Name("alice"),
+        (_, "user") | ("user set-password" | "user delete", "name") => Name("alice"),
         ("user extend-rotation" | "user finish-rotation", "name") => Name("alice"),
         (_, "role") => Name("sellers"),
         (_, "site") => Name("north"),
@@ -77,7 +78,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "request_id") => Reference("REQUEST", "99999"),
         ("config set", "file") => Reference("draft", "missing"),
         ("config import", "file") => Reference("all.zip", "missing"),
-        (_, "file") if family == "cluster" => Reference("saved", "missing"),
+        (_, "file") if family == "backup" => Reference("saved", "missing"),
         (_, "dir") => Reference("repo", "missing"),
         (_, "data" | "encryption_key_file" | "source_ca") => Reference("data", "missing"),
 
@@ -100,6 +101,15 @@ fn leaves(parent: &Command, path: &str, found: &mut Vec<(String, Command)>) {
     }
 }
 
+/// Whether the argument names the one service or config that its command is about.
+fn names_subject(argument: &Arg) -> bool {
+    match argument.get_id().as_str() {
+        "service" => argument.is_positional(),
+        "data_id" => argument.is_required_set(),
+        _ => false,
+    }
+}
+
 /// A command line that is right, except that `mistaken` has the value `wrong`, or is left out.
 fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option<&str>) -> String {
     let mut words = vec![path.to_owned()];
@@ -107,7 +117,10 @@ fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option
         let id = argument.get_id().as_str();
         let value = if argument.get_id() == mistaken.get_id() {
             wrong
-        } else if argument.is_required_set() || matches!(id, "namespace" | "group" | "what") {
+        } else if argument.is_required_set()
+            || names_subject(argument)
+            || matches!(id, "namespace" | "group" | "what")
+        {
             Some(*right)
         } else {
             None
@@ -125,9 +138,9 @@ fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option
 
 /// The wrong command lines for a command, each with the texts that its error must have.
 fn mistakes(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static str>)> {
-    let names_one_thing = arguments.iter().any(|(argument, _)| {
-        argument.is_required_set() && matches!(argument.get_id().as_str(), "service" | "data_id")
-    });
+    let names_one_thing = arguments
+        .iter()
+        .any(|(argument, _)| names_subject(argument));
 
     let mut mistakes = Vec::new();
     for &(argument, meaning) in arguments {

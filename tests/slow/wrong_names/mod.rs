@@ -1,7 +1,7 @@
 //! Somebody gives a wrong name. Nothing reports success, and the error says what was meant.
 //!
 //! `commands.rs` and `forms.rs` try every argument and every field. This file has the cases that
-//! need more than one wrong word, and those that must not be refused.
+//! need more than one wrong word, and those that must not be rejected.
 
 mod commands;
 mod forms;
@@ -25,7 +25,7 @@ fn run(node: &Node, dir: &Path, words: &str) -> Result<String, String> {
 }
 
 #[track_caller]
-fn assert_refused(result: Result<String, String>, text: &str) {
+fn assert_rejected(result: Result<String, String>, text: &str) {
     let said = result.expect_err(text);
     assert!(said.contains(text), "{text}: {said}");
 }
@@ -49,16 +49,16 @@ impl Shop {
 
         let shop = Self { node, dir };
         for words in [
-            "namespace add prod --name live",
+            "namespace create prod --name live",
             "instance register cart 127.0.0.5:80 -n prod --group SHOP --cluster west --persistent",
             "config set orders.yaml draft -n prod --group SHOP",
             "config set orders.yaml draft -n prod --group SHOP --gray-tag blue",
-            "user add alice",
+            "user create alice",
             "role assign sellers alice",
             "role grant sellers prod:*:* r",
             "site link north http://127.0.0.1:1 --force",
             "config export all.zip -n prod",
-            "cluster backup saved",
+            "backup create saved",
         ] {
             shop.run(words).expect(words);
         }
@@ -69,7 +69,7 @@ impl Shop {
         run(&self.node, self.dir.path(), words)
     }
 
-    /// All that a refused request must leave as it is.
+    /// All that a rejected request must leave as it is.
     async fn state(&self) -> Vec<Value> {
         let mut state = Vec::new();
         for path in [
@@ -136,10 +136,22 @@ const REGISTRATION_MISTAKES: &[(&str, &str)] = &[
         "repeat --metadata",
     ),
     ("instance register db 127.0.0.9:5432:5432", "IP:PORT"),
-    ("instance register db 127.0.0:5432", "no IP address"),
-    ("instance register db 127.0.0.256:5432", "no IP address"),
-    ("instance register db 127.0.0.l:5432", "no IP address"),
-    ("instance register db 0.0.0.0:5432", "no IP address"),
+    (
+        "instance register db 127.0.0:5432",
+        "not a usable IP address",
+    ),
+    (
+        "instance register db 127.0.0.256:5432",
+        "not a usable IP address",
+    ),
+    (
+        "instance register db 127.0.0.l:5432",
+        "not a usable IP address",
+    ),
+    (
+        "instance register db 0.0.0.0:5432",
+        "not a usable IP address",
+    ),
 ];
 
 /// Configs in the wrong place, or with a name that is nearly right.
@@ -176,7 +188,7 @@ const CONFIG_MISTAKES: &[(&str, &str)] = &[
     ),
     ("config apply repo", "in the namespace prod"),
     (
-        "config remove orders.yaml -n prdo --ignore-not-found",
+        "config delete orders.yaml -n prdo --ignore-not-found",
         "mean prod?",
     ),
     (
@@ -187,16 +199,16 @@ const CONFIG_MISTAKES: &[(&str, &str)] = &[
 
 /// Namespaces that resemble another one, or that must stay.
 const NAMESPACE_MISTAKES: &[(&str, &str)] = &[
-    ("namespace add prdo", "mean prod"),
-    ("namespace remove prod", "configs: 1, services: 1"),
-    ("namespace remove public", "default namespace"),
-    ("namespace add live", "the id of \"live\""),
-    ("namespace add other --name live", "the id of \"live\""),
+    ("namespace create prdo", "mean prod"),
+    ("namespace delete prod", "configs: 1, services: 1"),
+    ("namespace delete public", "default namespace"),
+    ("namespace create live", "the id of \"live\""),
+    ("namespace create other --name live", "the id of \"live\""),
 ];
 
 /// Users, roles and permissions that would have no effect.
 const ACCESS_MISTAKES: &[(&str, &str)] = &[
-    ("user add Alice", "mean alice?"),
+    ("user create Alice", "mean alice?"),
     ("role assign alice sellers", "no such user"),
     ("role assign role_admin alice", "mean ROLE_ADMIN?"),
     ("role assign admin alice", "mean ROLE_ADMIN?"),
@@ -209,22 +221,22 @@ const ACCESS_MISTAKES: &[(&str, &str)] = &[
 
 /// An export of configs in place of a backup.
 const BACKUP_MISTAKES: &[(&str, &str)] = &[
-    ("cluster check-backup all.zip", "is a zip"),
-    ("cluster restore-namespace all.zip prod", "is a zip"),
+    ("backup check all.zip", "is a zip"),
+    ("backup restore-namespace all.zip prod", "is a zip"),
     (
-        "cluster restore all.zip --data new --advertise 127.0.0.1:1",
+        "backup restore all.zip --data new --advertise 127.0.0.1:1",
         "is a zip",
     ),
 ];
 
 #[tokio::test]
-async fn other_mistakes_are_refused_with_advice() {
+async fn other_mistakes_are_rejected_with_advice() {
     let shop = Shop::open().await;
     let client = shop.node.connect("Nacos-Java-Client:v2.5.1").await;
     client.register("cart", 81).await;
 
     let gray = "config set orders.yaml draft -n prod --group SHOP --gray-tag bleu --wait";
-    assert_refused(shop.run(gray), "no listener gets it");
+    assert_rejected(shop.run(gray), "no listener gets it");
 
     // The program has moved from `public` to `prod` a moment ago, and is disabled there.
     for words in [
@@ -259,14 +271,14 @@ async fn other_mistakes_are_refused_with_advice() {
     shop.run(&format!("{duplicate} --allow-similar"))
         .expect("follows the advice");
 
-    let said = shop.run("config import draft").expect_err("is no zip");
+    let said = shop.run("config import draft").expect_err("is not a zip");
     assert_eq!(said.matches("invalid Zip archive").count(), 1, "{said}");
 }
 
 async fn check_mistakes_change_nothing(shop: &Shop, mistakes: &[(&str, &str)]) {
     let before = shop.state().await;
     for &(words, advice) in mistakes {
-        assert_refused(shop.run(words), advice);
+        assert_rejected(shop.run(words), advice);
     }
     assert_eq!(shop.state().await, before);
 }
@@ -286,14 +298,14 @@ fn a_bootstrap_file_needs_no_node_and_says_that_its_names_are_unchecked() {
 }
 
 #[tokio::test]
-async fn what_is_meant_is_not_refused() {
+async fn what_is_meant_is_not_rejected() {
     let shop = Shop::open().await;
     let by_a_client = "/nacos/v1/cs/configs?tenant=used&group=g&dataId=a&content=b";
     shop.node.ok("POST", by_a_client).await;
     for words in [
         "config import all.zip -n used",
         "config import all.zip --allow-similar",
-        "user add Alice --allow-similar",
+        "user create Alice --allow-similar",
         "role assign admin alice --allow-similar",
         "instance register db 127.0.0.9:1 --metadata methods=get,put --metadata dn=cn=a,ou=b",
         "config set orders.yaml draft -n prod --group prod",
@@ -301,12 +313,12 @@ async fn what_is_meant_is_not_refused() {
         "config set orders.yml draft -n prod --group SHOP --allow-similar",
         "config set orders.yml draft -n prod --group SHOP",
         "config set orders-2.yaml draft -n prod --group SHOP",
-        "namespace add dev",
+        "namespace create dev",
         "config list -n dev",
         "config set orders.yaml draft -n dev --group SHOP",
-        "config remove orders.yaml -n dev --group SHOP",
+        "config delete orders.yaml -n dev --group SHOP",
         "config history orders.yaml -n dev --group SHOP",
-        "namespace remove dev",
+        "namespace delete dev",
         "role grant sellers prod:*:naming/cart w",
         "role grant sellers prod:PAY:naming/not-started-yet w",
         "role grant sellers team-*:*:* r",
@@ -323,16 +335,16 @@ async fn what_is_meant_is_not_refused() {
         "instance drain db 127.0.0.1:1",
         "instance deregister db [::1]:5432",
         "instance deregister gone 127.0.0.1:1",
-        "config remove gone",
+        "config delete gone",
         "config gray stop orders.yaml -n prod --group SHOP",
-        "namespace remove dev",
-        "user remove gone",
+        "namespace delete dev",
+        "user delete gone",
         "user finish-rotation alice",
         "role unassign gone alice",
         "role revoke sellers gone:*:* r",
         "site unlink gone",
     ] {
-        assert_refused(shop.run(words), "refused");
+        assert_rejected(shop.run(words), "rejected");
         shop.run(&format!("{words} --ignore-not-found"))
             .expect(words);
     }
@@ -341,7 +353,7 @@ async fn what_is_meant_is_not_refused() {
 #[tokio::test]
 async fn an_assignment_says_if_its_role_allows_nothing() {
     let shop = Shop::open().await;
-    shop.run("user add bob").expect("added");
+    shop.run("user create bob").expect("added");
     let notes = |words: &str| {
         let mut command = roster();
         command
@@ -371,7 +383,7 @@ async fn a_vanished_service_is_explained_even_if_its_namespace_went_with_it() {
         )
         .await;
 
-    assert_refused(shop.run("instance list job -n brief"), "no namespace");
+    assert_rejected(shop.run("instance list job -n brief"), "no namespace");
     let story = shop.run("explain job -n brief").expect("has events");
     assert!(story.contains("deregistered"), "{story}");
     shop.run("instance drain job 127.0.0.7:1 -n brief")
@@ -395,11 +407,11 @@ async fn a_node_asks_the_others_before_it_says_that_a_name_does_not_exist() {
         ("called", "SubscribeServiceRequest", subscribe),
     ] {
         let list = format!("config list -n {namespace}");
-        assert_refused(at_other(&list), "no namespace");
+        assert_rejected(at_other(&list), "no namespace");
         client.call(kind, body).await.expect("answered");
         at_other(&list).expect("a client of another node uses it");
-        assert_refused(
-            at_other(&format!("namespace remove {namespace}")),
+        assert_rejected(
+            at_other(&format!("namespace delete {namespace}")),
             "clients still",
         );
     }
@@ -424,8 +436,8 @@ async fn a_node_asks_the_others_before_it_says_that_a_name_does_not_exist() {
             ..LinkCondition::default()
         },
     );
-    for words in ["instance drain late 127.0.0.1:1", "config remove late"] {
-        assert_refused(at_other(&format!("{words} --ignore-not-found")), "refused");
+    for words in ["instance drain late 127.0.0.1:1", "config delete late"] {
+        assert_rejected(at_other(&format!("{words} --ignore-not-found")), "rejected");
     }
 }
 
@@ -443,7 +455,7 @@ async fn a_suggestion_reveals_nothing_that_the_user_may_not_read() {
             .expect("allowed");
     }
     shop.run("role assign ROLE_ADMIN alice").expect("added");
-    shop.run("namespace add vault").expect("added");
+    shop.run("namespace create vault").expect("added");
     shop.node.stop().await;
     shop.node.launch.more = vec!["--auth".into(), "on".into()];
     shop.node.start_again();
@@ -456,15 +468,15 @@ async fn a_suggestion_reveals_nothing_that_the_user_may_not_read() {
             .args(["--server", &shop.node.address]);
         run_command(command.env("ROSTER_LOGIN", format!("{user}:a password")))
     };
-    let refusal = |user: &str, words: &str| run_as(user, words).expect_err(words);
+    let rejection = |user: &str, words: &str| run_as(user, words).expect_err(words);
     for words in [
         "instance drain cart 127.0.0.5:80",
         "instance drain cart 127.0.0.5:81 -n prod --group SHOP",
         "instance disable cart 127.0.0.5:80 -n prod --group SHOP --cluster wset",
-        "config remove orders.yml -n prod --group SHOP",
-        "config remove orders.yaml -n prdo",
+        "config delete orders.yml -n prod --group SHOP",
+        "config delete orders.yaml -n prdo",
     ] {
-        let said = refusal("writer", words);
+        let said = rejection("writer", words);
         assert!(
             said.contains("there is no") && !said.contains("mean"),
             "{said}"
@@ -475,11 +487,11 @@ async fn a_suggestion_reveals_nothing_that_the_user_may_not_read() {
     let said = run_as("writer", undo).expect(undo);
     assert!(said.contains("does not say whether it was"), "{said}");
 
-    assert!(refusal("reader", "instance list cart").contains("in the namespace prod?"));
-    assert!(refusal("reader", "config list -n prdo").contains("mean prod?"));
+    assert!(rejection("reader", "instance list cart").contains("in the namespace prod?"));
+    assert!(rejection("reader", "config list -n prdo").contains("mean prod?"));
     assert_eq!(
-        refusal("reader", "config list -n vault"),
-        refusal("reader", "config list -n valut")
+        rejection("reader", "config list -n vault"),
+        rejection("reader", "config list -n valut")
     );
 }
 
@@ -488,7 +500,7 @@ async fn a_node_that_has_lost_its_data_displaces_no_backup() {
     let mut shop = Shop::open().await;
     let back_up = async |shop: &Shop, flags: &str| {
         until("the next second", DEADLINE, async || {
-            match shop.run(&format!("cluster backup nightly --keep 1 {flags}")) {
+            match shop.run(&format!("backup create nightly --keep 1 {flags}")) {
                 Err(said) if said.contains("at most one per second") => None,
                 result => Some(result),
             }
@@ -512,7 +524,7 @@ async fn a_node_that_has_lost_its_data_displaces_no_backup() {
     shop.node.start_again();
     publish_with_retries(&shop.node, "first", "write").await;
     for _ in 0..2 {
-        assert_refused(back_up(&shop, "").await, "another cluster");
+        assert_rejected(back_up(&shop, "").await, "another cluster");
     }
 
     for flags in ["--new-cluster", ""] {
@@ -526,7 +538,7 @@ async fn a_node_that_has_lost_its_data_displaces_no_backup() {
 async fn a_name_that_a_client_listens_to_is_no_mistake() {
     let shop = Shop::open().await;
     let set = "config set orders.yaml draft";
-    assert_refused(shop.run(set), "--allow-similar");
+    assert_rejected(shop.run(set), "--allow-similar");
 
     let client = shop.node.connect("Nacos-Java-Client:v2.5.1").await;
     let listen = json!({"configListenContexts": [{"dataId": "orders.yaml", "md5": ""}]});
@@ -546,7 +558,7 @@ async fn a_mistake_in_a_directory_is_found_before_the_first_change() {
     }
 
     let before = shop.state().await;
-    assert_refused(shop.run("config apply repo -n prod"), "mean orders.yaml?");
+    assert_rejected(shop.run("config apply repo -n prod"), "mean orders.yaml?");
     assert_eq!(shop.state().await, before);
 
     fs::remove_file(file("orders.yml")).expect("removed");
@@ -608,8 +620,8 @@ async fn commands_name_the_lack_of_a_quorum() {
     missing.args(["config", "get", "late", "--server", &survivor.address]);
     assert_eq!(missing.output().expect("runs").status.code(), Some(5));
 
-    let words = format!("config remove a --server {},127.0.0.1:1", survivor.address);
-    assert_refused(run(survivor, dir.path(), &words), "roster: refused");
+    let words = format!("config delete a --server {},127.0.0.1:1", survivor.address);
+    assert_rejected(run(survivor, dir.path(), &words), "roster: rejected");
 }
 
 #[tokio::test]
@@ -619,7 +631,7 @@ async fn an_undo_says_whether_the_instance_was_drained() {
     for (flags, text) in [
         ("--undo", "was not drained"),
         ("", "drained 127.0.0.5:80"),
-        ("--undo", "is not drained any more"),
+        ("--undo", "is no longer drained"),
         ("--undo --json", "was not drained"),
     ] {
         let said = shop.run(&format!("{drain} {flags}")).expect(flags);

@@ -24,7 +24,7 @@ pub enum Outcome {
     /// Not a payload, or one of an unknown type.
     Unknown,
     /// An error response.
-    Refused,
+    Rejected,
     /// A valid request.
     Accepted,
 }
@@ -101,26 +101,30 @@ pub fn body(kind: &str, body: &[u8]) -> Outcome {
             assert_accepted(&request);
             Outcome::Accepted
         }
-        Err(refusal) => {
-            refused(&refusal);
-            Outcome::Refused
+        Err(rejection) => {
+            rejected(&rejection);
+            Outcome::Rejected
         }
     }
 }
 
-fn refused(refusal: &RequestError) {
+fn rejected(rejection: &RequestError) {
     assert!(
-        refusal.result != 0 && refusal.result != 200,
-        "an error must not look like a success: {refusal:?}"
+        rejection.result != 0 && rejection.result != 200,
+        "an error must not look like a success: {rejection:?}"
     );
     assert!(
-        refusal.code != 0 && refusal.code != 200,
-        "an error must have a code: {refusal:?}"
+        rejection.code != 0 && rejection.code != 200,
+        "an error must have a code: {rejection:?}"
     );
-    for body in [refusal.body(), refusal.list_body(), refusal.config_body()] {
+    for body in [
+        rejection.body(),
+        rejection.list_body(),
+        rejection.config_body(),
+    ] {
         let told: Value = serde_json::from_slice(&body).expect("an error in JSON");
-        assert_eq!(told["errorCode"], refusal.code);
-        assert_eq!(told["resultCode"], refusal.result);
+        assert_eq!(told["errorCode"], rejection.code);
+        assert_eq!(told["resultCode"], rejection.result);
         assert_eq!(told["success"], false);
         assert!(
             told.get("message").is_none_or(Value::is_string),

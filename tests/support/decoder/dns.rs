@@ -78,7 +78,7 @@ impl Server {
 
         runtime
             .handle(Input::Connect("c1".into(), Attributes::default()))
-            .expect("never refused");
+            .expect("never rejected");
         for (name, count) in [("orders", 100), ("com.example.Orders", 3), ("empty", 0)] {
             let ip = |n| {
                 if n % 4 == 0 {

@@ -1,5 +1,5 @@
-//! Checks for any bytes on the stream from another node. Either they are refused, or they encode to
-//! the same bytes again. No message may bring the state of the node into contradictions.
+//! Checks for any bytes on the stream from another node. Either they are rejected, or they encode
+//! to the same bytes again. No message may bring the state of the node into contradictions.
 
 use std::{cell::RefCell, sync::Arc};
 
@@ -258,7 +258,7 @@ impl Choices<'_> {
         };
         let publication = self.publication();
 
-        // The owner must have written the version. Other messages are refused, so they are rare
+        // The owner must have written the version. Other messages are rejected, so they are rare
         // here.
         let writer = self.node();
         let owner = if self.up_to(7) == 0 {
@@ -423,7 +423,7 @@ impl RenewedNode {
         self.node
             .reader()
             .query(self.now, &service, Selection::default(), usize::MAX)
-            .expect("nothing to refuse");
+            .expect("nothing to reject");
         self.handle(Input::ReadJournal { all: false });
         for node in [2, 3] {
             self.handle(Input::Linked {
@@ -436,7 +436,7 @@ impl RenewedNode {
     fn handle(&mut self, input: Input) {
         self.node
             .handle(self.now, input)
-            .expect("nothing to refuse");
+            .expect("nothing to reject");
         self.node.assert_invariants();
     }
 }

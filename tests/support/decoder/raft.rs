@@ -92,7 +92,7 @@ fn serve(changes: impl IntoIterator<Item = Vec<CommittedChange>>) {
     );
     for changes in changes {
         node.handle(NOW, Input::Committed(changes))
-            .expect("committed changes are never refused");
+            .expect("committed changes are never rejected");
         node.poll(NOW, &mut Vec::new());
         node.assert_invariants();
     }

@@ -37,7 +37,7 @@ pub fn request(bytes: &[u8]) -> Outcome {
         )
         .is_err()
     {
-        return Outcome::Refused;
+        return Outcome::Rejected;
     }
     while let Some((name, known)) = asked.take_due() {
         assert!(

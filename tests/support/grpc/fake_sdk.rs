@@ -71,7 +71,7 @@ impl FakeSdk {
             accepts_gzip: true,
         };
 
-        // A node that refuses a client ends its stream. The handshake would wait for its timeout.
+        // A node that rejects a client ends its stream. The handshake would wait for its timeout.
         let (end, ended) = oneshot::channel();
         let on_end = move |error| drop(end.send(error));
         let stream = tokio::select! {

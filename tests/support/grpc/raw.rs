@@ -223,7 +223,7 @@ impl RawClient {
         self.stream_acking(super::stream::acknowledge).await
     }
 
-    /// Opens a stream and drops it. Fails if the node refuses it.
+    /// Opens a stream and drops it. Fails if the node rejects it.
     pub async fn try_stream(&self) -> Result<(), Status> {
         let mut client =
             BiRequestStreamClient::with_origin(self.transport.clone(), self.origin.clone());

@@ -5,7 +5,7 @@ The nodes of a local run inherit its ROSTER_* variables.
 
 from harness.chaos import ChaosRun, promises
 
-# This fault excuses nothing. Its time only sets the length of a run: at least 35 s follow it.
+# This fault exempts nothing. Its time only sets the length of a run: at least 35 s follow it.
 HARMLESS = "hostile-client:1"
 
 
@@ -15,7 +15,7 @@ def run_control(stage, schedule, **settings):
 
 
 def assert_missed(report, event, deadline):
-    """Checks that an event took longer than its deadline, without an excuse."""
+    """Checks that an event took longer than its deadline, without an exemption."""
     assert report["deadlines"][event]["slowest"] > deadline
     assert report["deadlines"][event]["cause"] is None
 
@@ -30,17 +30,17 @@ def test_slow_pushes_break_fresh_and_leave_ghosts_over_http(stage):
     assert_missed(report, "heartbeats-stopped", 20)
 
 
-def test_refused_configs_break_available_and_honest(stage):
+def test_rejected_configs_break_available_and_honest(stage):
     report = run_control(stage, f"{HARMLESS}@0s", max_config_bytes="1")
 
     assert {"available", "honest"} <= promises(report, "broken").keys()
     assert_missed(report, "config-write", 10)
 
 
-def test_a_freeze_without_the_heartbeat_lease_breaks_callable(stage):
+def test_a_freeze_without_the_heartbeat_lease_breaks_available(stage):
     report = run_control(stage, "freeze:1@0s", heartbeat_lease="0s")
 
-    assert "callable" in promises(report, "broken")
+    assert "discoverable" in promises(report, "broken")
 
 
 def test_late_detection_leaves_ghosts_over_grpc(stage):

@@ -74,7 +74,7 @@ def test_watching_reports_a_kill_and_excludes_a_second_run(cluster):
     before = cluster.pids()
     run = cluster.chaos("--duration", "5m")
     run.wait_for(WATCHING)
-    cluster.chaos().expect_refusal("another `roster chaos` is testing this cluster")
+    cluster.chaos().expect_rejection("another `roster chaos` is testing this cluster")
 
     cluster.kill(2)
     run.wait_for(r"node 2 \S+ is down")
@@ -244,7 +244,7 @@ def test_a_stall_for_most_of_the_run_is_inconclusive(cluster):
     assert report["totals"]["stalled_seconds"] > 20
 
 
-def test_mistakes_are_refused_before_anything_is_written(cluster):
+def test_mistakes_are_rejected_before_anything_is_written(cluster):
     commands = ["--stop", cluster.command("kill"), "--start", cluster.command("start")]
     closed_port = f"https://{cluster.hosts[3].address}:{PORT + 1}"
 
@@ -252,9 +252,9 @@ def test_mistakes_are_refused_before_anything_is_written(cluster):
         ({"urls": [*cluster.urls[:2], closed_port]}, f"cannot reach a node at .*:{PORT + 1}"),
         ({"urls": cluster.urls[:2]}, "--server lacks the member"),
         ({"trusts_ca": False}, "--ca"),
-        ({"env": {"ROSTER_LOGIN": "nacos:wrong"}}, "refuses the login of nacos"),
+        ({"env": {"ROSTER_LOGIN": "nacos:wrong"}}, "rejected the credentials of nacos"),
     ]:
-        cluster.chaos(*commands, **mistake).expect_refusal(error)
+        cluster.chaos(*commands, **mistake).expect_rejection(error)
 
     # The operator still reaches all nodes, so only their status shows the partition.
     for node in (1, 2):
@@ -264,7 +264,7 @@ def test_mistakes_are_refused_before_anything_is_written(cluster):
         30,
         "node 1 to notice the partition",
     )
-    cluster.chaos(*commands).expect_refusal("the cluster is not healthy")
+    cluster.chaos(*commands).expect_rejection("the cluster is not healthy")
 
     assert cluster.events() == []
     assert cluster.namespaces() == set()

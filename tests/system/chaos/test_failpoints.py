@@ -19,7 +19,7 @@ from harness.stage import START
     [
         ("acknowledge-before-commit", "kill-leader", "linearizable"),
         ("drop-sync", "kill-follower", "one-view"),
-        ("forget-lease", "pause,slow-restart", "callable"),
+        ("forget-lease", "pause,slow-restart", "discoverable"),
         ("push-old-view", "kill-follower", "never-back"),
     ],
 )

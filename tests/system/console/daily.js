@@ -171,7 +171,7 @@ async function releaseGray(session) {
     await session.open("config", { dataId: "orders.yaml" });
     await session.type(lines(`port: ${clients}`));
     await page.getByLabel("Publish to").selectOption(by);
-    await page.getByLabel("IP addresses with commas, or the tag").fill(clients);
+    await page.getByLabel("Comma-separated IP addresses, or the tag").fill(clients);
     await session.review();
     await dialog.getByText(`at once: ${reached}`).waitFor();
     await session.pressAndLoad("Publish");
@@ -189,7 +189,7 @@ async function resolveGrayConflicts(session) {
   await session.open("config", { dataId: "orders.yaml" });
   await session.type(lines("mine: 1"));
   await page.getByLabel("Publish to").selectOption("grayTag");
-  await page.getByLabel("IP addresses with commas, or the tag").fill("x");
+  await page.getByLabel("Comma-separated IP addresses, or the tag").fill("x");
   await session.review();
   await session.publish("orders.yaml", lines("theirs: 1"), { grayTag: "x" });
   await press(page, "Publish");
@@ -242,12 +242,12 @@ async function changeSeveralConfigs(session) {
   const zip = await download.path();
 
   await press(page, "Clone");
-  await page.getByLabel("Name of the copy orders.yaml").waitFor();
-  const targets = await page.getByLabel("Namespace of the copies").locator("option").count();
+  await page.getByLabel("Target name orders.yaml").waitFor();
+  const targets = await page.getByLabel("Target namespace").locator("option").count();
   must(targets === (session.user === "nacos" ? 2 : 1), `${targets} namespaces are offered`);
   await press(page, "Clone");
-  await session.results("the config .* exists already", 2);
-  await page.getByLabel("Group of the copies").fill("COPY");
+  await session.results("the config .* already exists", 2);
+  await page.getByLabel("Target group").fill("COPY");
   await press(page, "Clone");
   await session.results("Done", 2);
   const all = await names();
@@ -334,7 +334,7 @@ async function changeSettings(session) {
   await page.getByLabel("Type").selectOption("http");
   for (const [label, value] of [["Path", "/ping?a=1&b=2"], ["Interval (ms)", "2000"], ["Port", "81"]]) await page.getByLabel(label, { exact: true }).fill(value);
   await save("Health check");
-  await page.getByLabel("Fewest callable instances").fill("3");
+  await page.getByLabel("Minimum available instances").fill("3");
   await save("Site policy");
   await page.reload();
   await session.picture("settings");
@@ -369,7 +369,7 @@ async function manageUsers(session, user) {
   const row = (region, name) => page.getByRole("region", { name: region }).getByRole("row", { name });
   await session.open("namespaces");
   await press(page, "New namespace");
-  await fillDialog(page, { Name: "<i id='injected'>Team", "Id (random if empty)": "team", Description: MARKUP }, "Create");
+  await fillDialog(page, { Name: "<i id='injected'>Team", "ID (random if empty)": "team", Description: MARKUP }, "Create");
   await page.getByRole("cell", { name: MARKUP }).waitFor();
   await session.open("users");
   for (const name of [user, "gone"]) {
@@ -379,20 +379,20 @@ async function manageUsers(session, user) {
   }
   await press(page, "New user");
   await fillDialog(page, { "User name": user, Password: PASSWORD }, "Create");
-  await dialog.getByText(`user '${user}' exists already`).waitFor();
+  await dialog.getByText(`user '${user}' already exists`).waitFor();
   await session.picture("user-dialog");
   await page.keyboard.press("Escape");
   await press(page, `Set password: ${user}`);
   await fillDialog(page, { "New password": PASSWORD }, "Save");
   for (const role of [MARKUP, "spare"]) {
     await dialog.waitFor({ state: "detached" });
-    await press(page, `Give a role: ${user}`);
+    await press(page, `Assign a role: ${user}`);
     await fillDialog(page, { Role: role }, "Save");
   }
   await row("Roles", "spare").waitFor();
   for (const resource of ["team:*:*", "public:*:*"]) {
-    await press(page, `Give a permission: ${MARKUP}`);
-    await dialog.getByLabel("May").selectOption("rw");
+    await press(page, `Grant a permission: ${MARKUP}`);
+    await dialog.getByLabel("Access").selectOption("rw");
     await fillDialog(page, { Resource: resource }, "Save");
     await row("Permissions", resource).waitFor();
   }

@@ -119,7 +119,7 @@ async function compactService(page, node, pictures) {
   must(height < 60, `the row is ${height} pixels high`);
   await row.locator("summary").click();
   await row.getByText("hessian2,fastjson2").waitFor();
-  const callers = await page.getByRole("region", { name: "Who calls whom" }).getByRole("rowheader").allInnerTexts();
+  const callers = await page.getByRole("region", { name: "Dependencies" }).getByRole("rowheader").allInnerTexts();
   must(callers.join() === "cart-app,billing-app", `the callers: ${callers}`);
   await inspect(page, join(pictures, "dubbo-metadata.png"), true);
 }

@@ -91,7 +91,7 @@ async function deadHost(page, node) {
 async function outage(page, node, providers, pictures) {
   await noticed(page, node, /orders lost 6 of 6 instances .* ago; 3 applications call it/, () => providers.forEach((client) => client.kill()));
   must((await losses(page).first().innerText()).startsWith("orders"), "the worst is first");
-  await page.getByRole("region", { name: "Services that nobody can call" }).getByRole("link", { name: "orders" }).waitFor();
+  await page.getByRole("region", { name: "Unavailable services" }).getByRole("link", { name: "orders" }).waitFor();
   must((await page.locator(".chart canvas").count()) === 3, "three graphs");
   await page.screenshot({ path: join(pictures, "incident-overview.png") });
   await accessible(page);
@@ -109,7 +109,7 @@ async function restrictedUser(admin, page, node) {
   await node.register("reports", "10.0.4.1", 8080, { namespace: "b" });
   await node.ask("POST", "/roster/v1/configs/content", { namespace: "b", dataId: "Reports.yaml", content: "a: 1" });
   await admin.goto(`${node.url}/console/users`);
-  await press(admin, "Let a team use a namespace");
+  await press(admin, "Give a team access to a namespace");
   await fillDialog(admin, { "Team (a role)": "team-b", Namespace: "b", Member: "bea", "Password, if the member is new": PASSWORD }, "Allow");
   await admin.getByRole("rowheader", { name: "bea" }).waitFor();
 
@@ -123,14 +123,14 @@ async function restrictedUser(admin, page, node) {
   await page.getByRole("link", { name: "Reports.yaml" }).waitFor();
   const found = await Promise.all(["reports", "Reports.yaml"].map((name) => page.getByRole("link", { name, exact: true }).getAttribute("href")));
   for (const path of [...found, "/console/", "/console/configs", "/console/cluster", "/console/namespaces"]) {
-    must((await page.goto(node.url + path)).ok(), `${path} is refused`);
+    must((await page.goto(node.url + path)).ok(), `${path} is rejected`);
     must((await page.locator("main form.request, main form[data-review], main [data-open], main button[value]").count()) === 0, `${path} has a button that changes something`);
     must(!(await page.locator("main").innerText()).includes("orders"), `${path} shows another namespace`);
     await accessible(page);
   }
   await page.goto(`${node.url}/console/service?namespace=public&service=orders&language=zh`);
   await page.getByText("用户 bea 没有执行此操作的权限。").waitFor();
-  must(!(await node.ask("GET", "/roster/v1/doctor")).includes("refused"), "a refused click is a problem of the cluster");
+  must(!(await node.ask("GET", "/roster/v1/doctor")).includes("rejected"), "a rejected click is a problem of the cluster");
 }
 
 export async function rehearse(browser, node, pictures) {

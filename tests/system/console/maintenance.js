@@ -17,7 +17,7 @@ async function drainHost(page, node, pictures) {
   await inspect(page, join(pictures, "maintenance-dialog.png"));
   await press(page, "Drain");
 
-  await page.getByRole("alert").getByText("No instance of public:DEFAULT_GROUP:billing will be left").waitFor();
+  await page.getByRole("alert").getByText("No instance of public:DEFAULT_GROUP:billing will be available").waitFor();
   must((await listed(node, "billing")) === HOST, "the preview has changed something");
   await press(page, "Confirm");
   await maintenance(page).getByText("kernel update").waitFor();

@@ -4,8 +4,8 @@ import { join } from "node:path";
 import { PASSWORD, RosterNode } from "./node.js";
 import { DESKTOP, fillDialog, inspect, logInAs, must, openPage, PHONE, press, step, TABLET } from "./steps.js";
 
-const ADDRESSES = "Addresses of its servers, with commas";
-const login = (password) => ({ "User there": "nacos", "Password there": password });
+const ADDRESSES = "Server addresses, comma-separated";
+const login = (password) => ({ "Remote user": "nacos", "Remote password": password });
 
 export async function migrate(browser, program, pictures) {
   const [node, source] = [await RosterNode.start(program), await RosterNode.start(program)];
@@ -19,7 +19,7 @@ export async function migrate(browser, program, pictures) {
   const start = async () => {
     await press(page, "Migrate from Nacos");
     // The source is a Roster, which shows no password hashes. Its users would block the end.
-    await page.getByLabel("Leave out users").check();
+    await page.getByLabel("Skip users").check();
     await fillDialog(page, { [ADDRESSES]: source.url, ...login(PASSWORD) }, "Start");
     await section("nacos").getByText("Up to date").waitFor();
   };
@@ -28,7 +28,7 @@ export async function migrate(browser, program, pictures) {
     await step("starts a migration, and sees which applications have moved", async () => {
       for (const [service, host] of [["orders", 5], ["stock", 6]]) await source.register(service, `127.0.0.${host}`, 8080);
       await logInAs(page, node, "nacos", PASSWORD);
-      await page.getByRole("link", { name: "Origins" }).click();
+      await page.getByRole("link", { name: "Migration and sites" }).click();
       await start();
       await services("Still in Nacos").nth(1).waitFor();
       for (const [service, host] of [["stock", 7], ["cart", 8]]) await node.register(service, `127.0.0.${host}`, 8080);
@@ -41,8 +41,8 @@ export async function migrate(browser, program, pictures) {
     });
     await step("links a site, and unlinks it", async () => {
       await press(page, "Link a site");
-      await fillDialog(page, { "Name of the site": "west", [ADDRESSES]: source.url, ...login("<b>wrong</b>") }, "Link");
-      await page.getByRole("dialog").getByText("refuses the login").waitFor();
+      await fillDialog(page, { "Site name": "west", [ADDRESSES]: source.url, ...login("<b>wrong</b>") }, "Link");
+      await page.getByRole("dialog").getByText("rejected the credentials").waitFor();
       await fillDialog(page, login(PASSWORD), "Link");
       await section("west").getByText("Up to date").waitFor();
       await node.ask("POST", "/roster/v1/sites", { site: "south", urls: ["http://127.0.0.1:1"], force: true });

@@ -20,13 +20,13 @@ async function cloneOverProduction(session, others) {
   await session.open("configs");
   await page.getByLabel("Select all").check();
   await press(page, "Clone");
-  await page.getByLabel("Namespace of the copies").selectOption("prod");
+  await page.getByLabel("Target namespace").selectOption("prod");
   // The click comes before the preview can have arrived.
   await page.evaluate(() => ["[name=overwrite]", "[data-submit-all]"].forEach((selector) => document.querySelector(selector).click()));
   await page.getByText("Nothing was done yet").waitFor();
   await page.getByRole("alert").getByText("overwritten: 12. Listeners that get the new content at once: 41.").waitFor();
   must((await page.getByText("- url: jdbc:mysql://prod/shop").count()) === 12, "each config has its diff");
-  await page.getByLabel("Name of the copy").first().press("Enter");
+  await page.getByLabel("Target name").first().press("Enter");
   await page.locator("[data-submit-all]:focus").waitFor();
   await session.picture("plan-clone");
 
@@ -41,7 +41,7 @@ async function cloneOverProduction(session, others) {
   await prod.publish(NAMES[1], settings("later"));
   await press(page, "Undo");
   await session.results("Undone", 12);
-  await session.results("somebody else has changed", 1);
+  await session.results("someone else has changed", 1);
   for (const [number, host] of [[0, "prod"], [1, "later"], [5, "hotfix"]]) must((await prod.content(NAMES[number])) === settings(host), `${host} is there`);
   must((await prod.get("/configs")).configs.length === 12, "the new copy is removed");
 }
@@ -111,8 +111,8 @@ async function rollBackPipeline(session) {
   await dialog.getByText("+ pool: 20").waitFor();
   await session.pressAndLoad("Publish");
 
-  const refusal = await apply(0).then(() => "accepted", (error) => error.message);
-  must(refusal.includes(`nacos has changed public:DEFAULT_GROUP:${name} outside of apply`), refusal);
+  const rejection = await apply(0).then(() => "accepted", (error) => error.message);
+  must(rejection.includes(`nacos has changed public:DEFAULT_GROUP:${name} outside of apply`), rejection);
   must((await session.content(name)) === settings("prod", 20), "the rollback stays");
 }
 
@@ -160,17 +160,17 @@ async function weighToZero(session, others) {
   await page.getByText("weight: 1 → 0").waitFor();
   must((await page.locator(".plan [role=alert]").count()) === 0, "one instance is left");
   await page.getByLabel("Weight 10.0.0.6:20880").fill("0");
-  await page.getByRole("alert").getByText("will be left that clients can call").waitFor();
-  must((await page.locator(".plan dd").allInnerTexts()).join() === "2,0,2", "callable before and after, and subscribers");
+  await page.getByRole("alert").getByText("will be available").waitFor();
+  must((await page.locator(".plan dd").allInnerTexts()).join() === "2,0,2", "available before and after, and subscribers");
   await session.picture("plan-weight");
 
-  const callable = async () => (await session.get("/services/instances", { service: INTERFACE })).totals.callableCount;
+  const available = async () => (await session.get("/services/instances", { service: INTERFACE })).totals.readyCount;
   await press(page, "Apply");
   await session.results("Done", 2);
-  must((await callable()) === 0, "the plan was right");
+  must((await available()) === 0, "the plan was right");
   await press(page, "Undo");
   await session.results("Undone", 2);
-  must((await callable()) === 2, "both are back");
+  must((await available()) === 2, "both are back");
 }
 
 async function endProtection(session) {
@@ -180,7 +180,7 @@ async function endProtection(session) {
   await session.open("service/settings", { service: "payments" });
   await page.getByLabel("Share from 0 to 1").fill("");
   await page.keyboard.press("Enter");
-  await dialog.getByRole("alert").getByText("will be left that clients can call").waitFor();
+  await dialog.getByRole("alert").getByText("will be available").waitFor();
   await session.picture("plan-setting");
   await press(page, "Cancel");
   must((await session.get("/services/instances", { service: "payments" })).protectThreshold === 0.5, "the threshold stays");

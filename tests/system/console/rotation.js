@@ -8,9 +8,9 @@ import { fillDialog, logInAs, must, openPage, press, step } from "./steps.js";
 const USER = "app-prod";
 const OLD = "the old password";
 const NEW = "the new password";
-const ENDS_ALL = "This ends 2 connections with 2 instances (cart, orders).";
+const ENDS_ALL = "This closes 2 connections with 2 instances (cart, orders).";
 
-/** Logs in as the user of the applications. `undefined` if the node refuses the password. */
+/** Logs in as the user of the applications. `undefined` if the node rejects the password. */
 async function tokenFor(node, password) {
   const response = await fetch(`${node.url}/roster/v1/access/login`, { method: "POST", body: JSON.stringify({ user: USER, password }), headers: { "content-type": "application/json" } });
   return (await response.json()).token;
@@ -53,7 +53,7 @@ async function keepOldPassword(session) {
   const { page, node } = session;
   await session.open("users");
   await press(page, `Set password: ${USER}`);
-  await page.locator("#set-password").getByLabel("The old password ends").selectOption({ label: "in 1 hour" });
+  await page.locator("#set-password").getByLabel("The old password expires").selectOption({ label: "in 1 hour" });
   await fillDialog(page, { "New password": NEW }, "Save");
 
   for (const app of ["cart", "orders"]) await oldPasswords(page).getByText(`127.0.0.1 ${app}`).waitFor();
@@ -66,7 +66,7 @@ async function extend({ page, node }) {
   const end = async () => (await node.get("/access/rotations")).rotations[0].expiresAt;
   const before = await end();
   await press(page, `Extend: ${USER}`);
-  await page.locator("#extend-rotation").getByLabel("The old password ends").selectOption({ label: "in 7 days" });
+  await page.locator("#extend-rotation").getByLabel("The old password expires").selectOption({ label: "in 7 days" });
   await press(page, "Save");
   await page.locator("#extend-rotation").waitFor({ state: "hidden" });
   must((await end()) - before > 6 * 86_400_000, "the end is not later");
@@ -78,14 +78,14 @@ async function changeNothingWithOldPassword(page, node) {
   await page.getByLabel("Old password", { exact: true }).fill(OLD);
   await page.getByLabel("New password", { exact: true }).fill("a stolen account");
   await page.keyboard.press("Enter");
-  await page.getByText("has logged in with an old password").waitFor();
+  await page.getByText("logged in with an old password").waitFor();
   must(!(await tokenFor(node, "a stolen account")), "the old password has changed the account");
 }
 
 async function allowLess(session) {
   const { page, dialog } = session;
-  await press(page, "Give a permission: shop");
-  await dialog.getByLabel("May").selectOption("r");
+  await press(page, "Grant a permission: shop");
+  await dialog.getByLabel("Access").selectOption("r");
   await fillDialog(page, { Resource: "public:*:*" }, "Save");
   await page.getByText("the role still has: rw public:*:*").waitFor();
 }
@@ -99,15 +99,15 @@ async function finishTooEarly(session, oldCart) {
   await session.open("users");
   await oldPasswords(page).getByText("127.0.0.1 cart").waitFor({ state: "detached" });
 
-  await press(page, `End now: ${USER}`);
-  await answer(session, "This ends 1 connection with 1 instance (orders).", "Confirm");
+  await press(page, `Revoke now: ${USER}`);
+  await answer(session, "This closes 1 connection with 1 instance (orders).", "Confirm");
   await oldPasswords(page).waitFor({ state: "detached" });
   must(!(await tokenFor(node, OLD)), "the old password still works");
 
   await session.open("");
   await page.getByText("orders lost its only instance").first().waitFor();
   await session.open("problems");
-  await page.getByText("the end of a password or a permission has disconnected providers").waitFor();
+  await page.getByText("a revoked password or permission has disconnected providers").waitFor();
   await session.picture("rotation-loss");
   must((await countInstances(node, "cart")) === 1, "cart has lost its instance");
 }

@@ -139,7 +139,7 @@ export async function signOn(browser, program, pictures) {
     await confirm(page, person);
     return page;
   };
-  const isRefused = async (page, reason) => {
+  const isRejected = async (page, reason) => {
     await page.getByRole("alert").getByText(reason).waitFor();
     await page.goto(`${node.url}/console/services`);
     await page.getByLabel("User name").waitFor();
@@ -153,7 +153,7 @@ export async function signOn(browser, program, pictures) {
       const page = await open("/console/");
       await inspect(page, join(pictures, "single-sign-on.png"));
       await begin(page);
-      await page.getByRole("alert").getByText("cannot be used now").waitFor();
+      await page.getByRole("alert").getByText("provider is unavailable").waitFor();
       await logInAs(page, node, "nacos", PASSWORD);
       await page.context().close();
     });
@@ -179,7 +179,7 @@ export async function signOn(browser, program, pictures) {
       await page.getByLabel("User name").waitFor();
       await page.context().close();
     });
-    await step("a person without a mapped role is refused", async () => isRefused(await signIn("guest"), "has no role in Roster"));
+    await step("a person without a mapped role is rejected", async () => isRejected(await signIn("guest"), "has no role in Roster"));
     for (const [fault, reason, change] of [
       ["a wrong issuer", "Its issuer is not", (claims) => provider.sign({ ...claims, iss: "https://other.example" })],
       ["a wrong audience", "Its audience is not", (claims) => provider.sign({ ...claims, aud: "other" })],
@@ -188,13 +188,13 @@ export async function signOn(browser, program, pictures) {
       ["no signature", "not a JWT that the provider has signed", (claims) => `${encoded({ alg: "none" })}.${encoded(claims)}.`],
     ]) {
       provider.changeToken = change;
-      await step(`an ID token with ${fault} is refused`, async () => isRefused(await signIn("ann"), reason));
+      await step(`an ID token with ${fault} is rejected`, async () => isRejected(await signIn("ann"), reason));
     }
-    await step("a wrong state is refused", async () => {
+    await step("a wrong state is rejected", async () => {
       provider.changeCallback = (url) => url.searchParams.set("state", "other");
-      await isRefused(await signIn("ann"), "wrong state");
+      await isRejected(await signIn("ann"), "wrong state");
     });
-    await step("a foreign return address is refused", async () => isRefused(await open("/console/login/provider?to=https://other.example/"), "another site"));
+    await step("a foreign return address is rejected", async () => isRejected(await open("/console/login/provider?to=https://other.example/"), "another site"));
     await step("a program logs in with a token of the provider as its password, and registers", async () => {
       const body = new URLSearchParams({ username: "any", password: await provider.programToken() });
       const login = await (await fetch(`${other.url}/nacos/v1/auth/users/login`, { method: "POST", body })).json();
@@ -227,7 +227,7 @@ export async function signOn(browser, program, pictures) {
       await press(ann, "Confirm");
       await ann.getByRole("cell", { name: "Revoked", exact: true }).waitFor();
       await inspect(ann, join(pictures, "external-identities.png"));
-      await isRefused(await signIn("nacos"), "has revoked");
+      await isRejected(await signIn("nacos"), "has revoked");
       await page.goto(`${node.url}/console/services`);
       await page.getByLabel("User name").waitFor();
       await page.context().close();

@@ -6,7 +6,7 @@ import { losses } from "./incidents.js";
 import { PASSWORD, RosterNode } from "./node.js";
 import { inspect, logInAs, must, openPage, step } from "./steps.js";
 
-const OFFLINE = "This node does not answer";
+const OFFLINE = "This node is not responding";
 const range = (count) => Array.from({ length: count }, (_, number) => number + 1);
 const notice = (page, text) => page.locator("#stale:not([hidden])", { hasText: text }).waitFor();
 const noNotice = (page) => page.locator("#stale").waitFor({ state: "hidden", timeout: 40_000 });
@@ -96,7 +96,7 @@ async function endLogin(page, node) {
   await page.goto(`${node.url}/console/problems`);
   const cookies = await page.context().cookies();
   await page.context().clearCookies();
-  await notice(page, "Your login has ended");
+  await notice(page, "Your session has expired");
 
   // The visitor logs in again in another tab, and comes back.
   await page.context().addCookies(cookies);
@@ -111,11 +111,11 @@ async function endLogin(page, node) {
 
 async function hiddenCallers(page, node, pictures) {
   await logInAs(page, node, "tess", PASSWORD);
-  await greenLine(page).filter({ hasText: "No service that you may read has lost instances" }).waitFor();
+  await greenLine(page).filter({ hasText: "No service that you can read has lost instances" }).waitFor();
   await page.goto(`${node.url}/console/service?namespace=prod&service=orders`);
   must((await page.getByRole("region", { name: "Subscribers" }).getByRole("rowheader").count()) === 7, "seven subscribers");
-  const callers = await page.getByRole("region", { name: "Who calls whom" }).innerText();
-  must(callers.includes("you may not read") && !callers.includes("subscribes to this service"), callers);
+  const callers = await page.getByRole("region", { name: "Dependencies" }).innerText();
+  must(callers.includes("no permission to read their services") && !callers.includes("subscribes to this service"), callers);
   await inspect(page, join(pictures, "status-hidden-callers.png"), true);
   await page.context().close();
 }
@@ -125,7 +125,7 @@ async function oneCause(page, node, pictures) {
   await greenLine(page).waitFor();
   await node.ask("DELETE", `/v3/auth/permission?${new URLSearchParams({ role: "apps", resource: "prod:*:*", action: "rw" })}`);
   await losses(page).getByText("15 applications lost 15 instances").waitFor();
-  await losses(page).getByText("The permissions of its user changed").waitFor();
+  await losses(page).getByText("password or permissions changed").waitFor();
   must((await losses(page).count()) === 1, "it is one banner");
   await inspect(page, join(pictures, "status-one-cause.png"));
 }

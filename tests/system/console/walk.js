@@ -103,7 +103,7 @@ async function explain(page) {
   const service = page.url();
   await page.getByRole("region", { name: "What happened" }).getByRole("link", { name: "10.0.0.9:8080" }).first().click();
   await page.getByRole("heading", { name: "10.0.0.9:8080" }).waitFor();
-  await page.getByText("10.0.0.9:8080 of orders is missing since").waitFor();
+  await page.getByText("10.0.0.9:8080 of orders has been missing since").waitFor();
   await page.getByText("It was deregistered over HTTP by nacos from 127.0.0.1.").first().waitFor();
   await page.getByRole("link", { name: "All services at this address" }).click();
   await page.getByRole("heading", { name: "10.0.0.9" }).waitFor();
@@ -113,7 +113,7 @@ async function explain(page) {
 async function drain(page) {
   await page.getByLabel("Select 10.0.0.8:8080").check();
   await page.getByRole("button", { name: "Drain" }).click();
-  await page.getByText("Instances ready for calls afterwards").waitFor();
+  await page.getByText("Available instances afterwards").waitFor();
   await page.getByRole("button", { name: "Apply" }).click();
   await page.getByRole("status").filter({ hasText: "Done" }).waitFor({ timeout: 60_000 });
   await page.getByRole("link", { name: "Back" }).click();

@@ -5,10 +5,10 @@ import { PASSWORD } from "./node.js";
 import { fillDialog, inspect, logInAs, must, openPage, press, step } from "./steps.js";
 
 const UUID = "7c1e0b52-3f0a-4d6e-9a55-0c2d8f41b7aa";
-const GRANT = ["users", "Let a team use a namespace", "Allow"];
+const GRANT = ["users", "Give a team access to a namespace", "Allow"];
 const TEAM = { "Team (a role)": "shop", Namespace: UUID, Member: "ann" };
 
-/** The page, the button that opens a dialog, the one that sends it, its fields, and a part of the refusal. */
+/** The page, the button that opens a dialog, the one that sends it, its fields, and a part of the rejection. */
 const MISTAKES = [
   [...GRANT, { ...TEAM, Namespace: "prod" }, `Did you mean ${UUID}`],
   [...GRANT, { ...TEAM, Member: "Ann" }, "Did you mean ann?"],
@@ -31,12 +31,12 @@ export async function typeWrongNames(browser, node, pictures) {
   await logInAs(page, node, "nacos", PASSWORD);
   const open = (path) => page.goto(`${node.url}/console/${path}`);
 
-  for (const [number, [path, opener, submit, fields, refusal]] of MISTAKES.entries()) {
-    await step(`"${opener}" refuses ${Object.values(fields).join(", ")}`, async () => {
+  for (const [number, [path, opener, submit, fields, rejection]] of MISTAKES.entries()) {
+    await step(`"${opener}" rejects ${Object.values(fields).join(", ")}`, async () => {
       await open(path);
       await press(page, opener);
       await fillDialog(page, fields, submit);
-      await page.getByRole("dialog").getByText(refusal).waitFor();
+      await page.getByRole("dialog").getByText(rejection).waitFor();
       await inspect(page, join(pictures, `wrong-name-${number}.png`));
     });
   }

@@ -39,7 +39,7 @@ GUIDES = [ROOT / f"docs/guides/{name}.md" for name in NAMES]
 FENCE = re.compile(r"^```(\w+) ?(.*)$")
 NOTE = re.compile(r"^<!-- (\w+): (.*) -->$")
 FIRST_NODE = "192.0.2.11"
-# What `roster cluster status` shows when all is well: a leader, and three healthy voters.
+# What `roster status` shows when all is well: a leader, and three healthy voters.
 HEALTHY = [
     r"^as seen by .* leader 192",
     r"(?s) healthy .* healthy .* healthy ",
@@ -156,5 +156,5 @@ def run_block(host, block):
     )
     if block.waits:
         node = FIRST_NODE if host.name == "client" else host.address
-        repeat_until(host, f"roster cluster status --server {node}:8848", HEALTHY)
+        repeat_until(host, f"roster status --server {node}:8848", HEALTHY)
     return printed

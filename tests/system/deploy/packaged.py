@@ -116,7 +116,7 @@ class Machine:
         return self.sh(f"ls {BACKUPS}").split()
 
     def wait_for_next_second(self):
-        """Backups are named by their time in seconds, and Roster refuses a name that exists."""
+        """Backups are named by their time in seconds, and Roster rejects a name that exists."""
         self.wait_for(f"test $(date +%s) != {self.sh('date +%s')}")
 
     def fire_backup_timer(self):
@@ -160,4 +160,4 @@ def start_cluster(machines):
 
 
 def wait_until_healthy(machine):
-    machine.wait_for("roster cluster status", *HEALTHY)
+    machine.wait_for("roster status", *HEALTHY)

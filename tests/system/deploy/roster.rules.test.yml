@@ -32,7 +32,7 @@ tests:
     - exp_labels: {severity: critical, job: roster}
       exp_annotations:
         summary: "read-only: no quorum"
-        description: Too few voters run, reach each other and can write to their disks. roster cluster status shows which ones.
+        description: Too few voters run, reach each other and can write to their disks. roster status shows which ones.
 
 # A single node has no voter to spare, which is no news. Three voters should have one.
 - interval: 1m
@@ -47,7 +47,7 @@ tests:
     - exp_labels: {severity: warning, job: roster}
       exp_annotations:
         summary: "the cluster survives no further failure"
-        description: Restart no healthy voter. roster cluster status shows what to repair.
+        description: Restart no healthy voter. roster status shows what to repair.
 
 # One slow sync, and later a disk that hangs.
 - interval: 1m
@@ -100,7 +100,7 @@ tests:
     - exp_labels: {severity: warning, job: roster, instance: a}
       exp_annotations:
         summary: "a may run out of memory: a peak can need 144MiB"
-        description: Its limit leaves no room for a burst of writes or a snapshot. Raise it on all nodes; roster doctor says how far.
+        description: Its limit leaves no headroom for a burst of writes or a snapshot. Raise it on all nodes; roster doctor says how far.
   - {eval_time: 3m, alertname: RosterMemoryLimitTooLow, exp_alerts: []}
 
 # Node a stays at a limit, and node b has one burst.
@@ -108,8 +108,8 @@ tests:
   input_series:
   - {series: 'roster_limit_usage_ratio{job="roster",instance="a",limit="stream-memory"}', values: '0.9x15'}
   - {series: 'roster_limit_usage_ratio{job="roster",instance="b",limit="request-memory"}', values: '0 1 1 0x12'}
-  - {series: 'roster_refused_messages_total{job="roster",instance="a",budget="connection"}', values: '0+5x15'}
-  - {series: 'roster_refused_messages_total{job="roster",instance="c",budget="passwords"}', values: '0+5x15'}
+  - {series: 'roster_rejected_messages_total{job="roster",instance="a",budget="connection"}', values: '0+5x15'}
+  - {series: 'roster_rejected_messages_total{job="roster",instance="c",budget="passwords"}', values: '0+5x15'}
   - {series: 'roster_dns_queries_total{job="roster",instance="c",result="limited"}', values: '0+5x15'}
   - {series: 'roster_shed_connections_total{job="roster",instance="b"}', values: '0 50 99x13'}
   alert_rule_test:
@@ -133,7 +133,7 @@ tests:
     - exp_labels: {severity: warning, job: roster, instance: c}
       exp_annotations:
         summary: c has been throttling password checks for 10 min
-        description: Somebody may be guessing passwords. roster user refused lists the failed logins.
+        description: Somebody may be guessing passwords. roster user denied lists the failed logins.
   - eval_time: 12m
     alertname: RosterThrottlesDns
     exp_alerts:
@@ -154,7 +154,7 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical, job: roster, instance: a, kind: diverged}
       exp_annotations:
-        summary: the persistent data of a differs from that of other members
+        summary: the persistent data of a differs from other members'
         description: It does not serve this data. Keep its data directory. roster doctor says what to do.
 
 # One of three nodes is behind.
@@ -216,15 +216,15 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical, job: roster, namespace: prod, group: g, service: orders, reason: failed}
       exp_annotations:
-        summary: no callable instance is left of orders in prod (failed)
+        summary: no available instance is left of orders in prod (failed)
         description: roster service losses and the first page of the console name the callers, and a common cause.
     - exp_labels: {severity: critical, job: roster, namespace: dev, group: g, service: orders, reason: stopped}
       exp_annotations:
-        summary: no callable instance is left of orders in dev (stopped)
+        summary: no available instance is left of orders in dev (stopped)
         description: roster service losses and the first page of the console name the callers, and a common cause.
     - exp_labels: {severity: critical, job: roster, namespace: prod, group: g, service: mail, reason: failed}
       exp_annotations:
-        summary: no callable instance is left of mail in prod (failed)
+        summary: no available instance is left of mail in prod (failed)
         description: roster service losses and the first page of the console name the callers, and a common cause.
   - {eval_time: 135s, alertname: RosterServiceOutage, exp_alerts: []}
 
@@ -245,11 +245,11 @@ tests:
     exp_alerts:
     - exp_labels: {severity: critical, job: roster, namespace: prod, reason: failed}
       exp_annotations:
-        summary: no callable instance is left of 30 services in prod (failed)
+        summary: no available instance is left of 30 services in prod (failed)
         description: roster service losses and the first page of the console name the callers, and a common cause.
     - exp_labels: {severity: critical, job: roster, reason: failed}
       exp_annotations:
-        summary: no callable instance is left of 3 services (failed)
+        summary: no available instance is left of 3 services (failed)
         description: roster service losses and the first page of the console name the callers, and a common cause.
 
 # Two short losses that follow each other are no alert. A loss goes on while the callers move between nodes. A crash without callers

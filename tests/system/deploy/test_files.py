@@ -275,7 +275,7 @@ def test_a_given_anti_affinity_replaces_that_of_the_chart():
     ],
     ids=["unknown", "secret-itself", "unquoted-on", "bridge-without-roles", "selector"],
 )
-def test_chart_refuses_a_wrong_value(values, message):
+def test_chart_rejects_a_wrong_value(values, message):
     with pytest.raises(CommandError, match=message):
         render_files(values)
 
@@ -362,7 +362,7 @@ def test_units_avoid_what_breaks_on_an_old_systemd(name):
         return [line.split("=", 1)[1] for line in lines if line.startswith(f"{option}=")]
 
     assert values("Type") in (["notify"], ["oneshot"])
-    assert not (values("Type") == ["oneshot"] and values("Restart")), "refused before 244"
+    assert not (values("Type") == ["oneshot"] and values("Restart")), "rejected before 244"
     assert "infinity" not in values("TimeoutStartSec"), "write 0"
     assert not values("StartLimitIntervalSec"), "write StartLimitInterval"
     assert all(calls.startswith("~") for calls in values("SystemCallFilter")), "an allow list"

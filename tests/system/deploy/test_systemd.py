@@ -107,7 +107,7 @@ def test_the_package_is_installed_and_removed_and_the_data_stays(machine, packag
 
     machine.sh(REGISTER)
     machine.follow("backup", "enable --now roster-backup.timer")
-    assert "1 persistent instances" in machine.sh(f"roster cluster check-backup {BACKUPS}/*")
+    assert "1 persistent instances" in machine.sh(f"roster backup check {BACKUPS}/*")
 
     # This backup reaches no node, so it is still trying when the package goes.
     machine.sh("echo ROSTER_SERVER=127.0.0.1:1 >> /etc/roster/backup.env")
@@ -272,7 +272,7 @@ def test_a_scheduled_backup_waits_for_an_election(cluster):
     first.wait_for_log("warning", "trying again")
     start_cluster(others)
 
-    assert "1 configs" in first.sh(f"roster cluster check-backup {first.wait_for_backups(2)}")
+    assert "1 configs" in first.sh(f"roster backup check {first.wait_for_backups(2)}")
 
 
 def test_the_scheduled_backup_of_an_encrypted_cluster_is_restored(cluster):
@@ -300,7 +300,7 @@ def test_the_scheduled_backup_of_an_encrypted_cluster_is_restored(cluster):
         machine.sh("systemctl stop roster; rm -r /var/lib/roster/data")
     first.sh(f"cp {backup} roster-backup")
     with_key = commands("backup", "export ROSTER_ENCRYPTION_KEY_FILE")
-    first.sh(with_key + commands("backup", "roster cluster restore /var"))
+    first.sh(with_key + commands("backup", "roster backup restore /var"))
     start_cluster(others)
     wait_until_healthy(others[0])
     assert_all_have(cluster, "shop", "before-the-night")

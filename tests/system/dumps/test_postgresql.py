@@ -87,7 +87,7 @@ def test_a_dump_is_imported_exactly(postgres, node, tmp_path, form):
 @pytest.mark.parametrize(
     ("form", "name"), [("custom", "a.dump"), ("custom", "a.sql"), ("tar", "a.tar")]
 )
-def test_an_archive_is_refused_with_advice_that_works(postgres, node, tmp_path, form, name):
+def test_an_archive_is_rejected_with_advice_that_works(postgres, node, tmp_path, form, name):
     archive = tmp_path / name
     postgres("pg_dump", "--format", form, "--file", archive)
     with pytest.raises(CommandError, match="pg_restore --file"):

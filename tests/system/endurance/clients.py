@@ -73,7 +73,7 @@ class HttpClient:
                 self.close()
                 status, body = None, repr(error)
 
-            # A repeated change is refused if an attempt with an unknown outcome has made it.
+            # A repeated change is rejected if an attempt with an unknown outcome has made it.
             if status == expect or (may_be_done and status in (400, 403, 404, 409)):
                 return body
             may_be_done |= method != "GET" and status in (None, 500, 504)

@@ -37,8 +37,8 @@ SHARED = {"namespace": "public", "groupName": GROUP, "serviceName": "shared"}
 MESSAGE = "改" * 1024
 # So many cheap changes for each tenant fill the room for administrative audit records in time.
 BACKUP_CONFIRMATIONS = 36
-# So many different refusals of an application that makes mistakes fill their table in time.
-REFUSALS = 3
+# So many different rejections of an application that makes mistakes fill their table in time.
+REJECTIONS = 3
 FAILURES = (RequestError, OSError, http.client.HTTPException)
 
 log = logging.getLogger(__name__)
@@ -304,7 +304,7 @@ class Application(ExitStack):
     def make_mistakes(self):
         self.http.call("GET", f"/nacos/{self.name}", expect=404)
         self.http.call("GET", f"{NATIVE}/instances", service=self.name)
-        for index in range(REFUSALS):
+        for index in range(REJECTIONS):
             forbidden = {"namespace": self.name, "service": index}
             self.http.call("GET", f"{NATIVE}/instances", expect=403, **forbidden)
         if self.is_every(50):

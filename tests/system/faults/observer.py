@@ -80,8 +80,8 @@ class Observer:
         over_http = {provider.address for provider in living if provider.sdk.http}
         subscribers = zip(self.installation.sdks, self.installation.subscribers, strict=True)
         for sdk, subscriber in subscribers:
-            excused = over_http if sdk in staying else set()
-            lists += [listed | excused for listed in pushed_lists(subscriber, since=began)]
+            exempt = over_http if sdk in staying else set()
+            lists += [listed | exempt for listed in pushed_lists(subscriber, since=began)]
         self._record_missing(living, lists)
 
     def kill_provider(self, sdk):

@@ -13,7 +13,7 @@ from harness.stage import Stage
 from harness.waiting import wait_until
 
 LOSS_SECONDS = 60
-# A follower that doubts its leader has deposed it within this time.
+# A follower that suspects its leader has deposed it within this time.
 AFTERMATH_SECONDS = 5
 
 log = logging.getLogger(__name__)

@@ -137,7 +137,7 @@ class Shop:
             if self.framework.names_customer:
                 self.consumer.until_customer(tally, "alice")
 
-            # Dubbo repeats a refused request without end, and only its log shows that.
+            # Dubbo repeats a rejected request without end, and only its log shows that.
             count_at_start = len(provider.complaints())
             self.consumer.until_steady(tally)
             complaints = provider.complaints()[count_at_start:]

@@ -40,4 +40,4 @@ def test_dubbo_needs_only_the_grants_of_the_guide(stage, framework):
         roster(command)
 
     Shop(stage, framework, node.address).start()
-    assert "ROLE_ANONYMOUS" not in roster("user refused")
+    assert "ROLE_ANONYMOUS" not in roster("user denied")

@@ -207,7 +207,7 @@ def replace_a_provider_during_long_calls(site):
     # The consumers now know only the second host, until their calls at the first one have ended.
     site.roster("host", "drain", first.name, "--reason", "a short check")
     site.roster("host", "enable", first.name)
-    said = site.roster("instance", "drain-all", second.dubbo_address, "--grace", LONG_GRACE)
+    said = site.roster("instance", "drain", second.dubbo_address, "--grace", LONG_GRACE)
     assert "no client uses it any more" in said
 
     second.dubbo.pop_provider().kill()

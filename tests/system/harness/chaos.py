@@ -51,14 +51,14 @@ class ChaosRun(Process):
         assert code == EXIT_CODES[report["result"]], f"{report['result']} with exit code {code}"
         return report
 
-    def expect_refusal(self, pattern):
+    def expect_rejection(self, pattern):
         """Checks that the command ends with this error, before it has created its namespace."""
         code = self.child.wait(60)
         progress = self.progress()
         assert code == 1, f"exit code {code}:\n{progress}"
         assert re.search(pattern, progress), progress
         assert "goes into the namespace" not in progress, progress
-        assert not (self.directory / "stdout").read_text(), "a refused run printed a report"
+        assert not (self.directory / "stdout").read_text(), "a rejected run printed a report"
 
 
 def promises(report, result):

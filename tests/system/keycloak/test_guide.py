@@ -57,15 +57,15 @@ def test_a_person_uses_the_console_under_a_readable_name(realm, node, browser):
     [("eve", 'Its claim groups has ["/guests/platform"]'), ("joe", "has sent no claim groups")],
     ids=["unmapped", "missing"],
 )
-def test_a_refusal_shows_the_claim_and_its_values(realm, node, browser, user, reason):
+def test_a_rejection_shows_the_claim_and_its_values(realm, node, browser, user, reason):
     begin_sign_in(browser, f"{realm.console_url}/console/")
-    for text in (browser("signIn", user, PASSWORD), node.command("user", "refused")):
+    for text in (browser("signIn", user, PASSWORD), node.command("user", "denied")):
         assert realm.label(user) in text
         assert reason in text
 
 
 @in_browser
-def test_a_refusal_names_the_unknown_scope(realm, node, browser):
+def test_a_rejection_names_the_unknown_scope(realm, node, browser):
     node.stop()
     node.launch("--oidc-scopes", "groups")
     node.wait_until_ready(START)
@@ -76,8 +76,8 @@ def test_a_refusal_names_the_unknown_scope(realm, node, browser):
 @in_browser
 def test_roster_login_works_where_pkce_is_required(stage, realm, node, browser):
     client = {"client_id": "roster", "client_secret": PASSWORD}
-    _, refusal = send("POST", f"{realm.issuer}/protocol/openid-connect/auth/device", form=client)
-    assert "code_challenge" in refusal
+    _, rejection = send("POST", f"{realm.issuer}/protocol/openid-connect/auth/device", form=client)
+    assert "code_challenge" in rejection
 
     home = stage.path("login")
     env = {"HOME": str(home), "ROSTER_SERVER": realm.console_url}
@@ -125,7 +125,7 @@ def test_the_java_client_logs_in_by_itself_and_its_token_is_stored_nowhere(stage
     client.insist("update 2", START)
 
 
-def test_a_token_for_another_application_is_refused_and_doctor_warns_of_accepting_it(realm, node):
+def test_a_token_for_another_application_is_rejected_and_doctor_warns_of_accepting_it(realm, node):
     token = realm.program(scopes=["basic", "roles"]).token()
     status, text = node.request("GET", SERVICES, token)
     assert status == 401

@@ -64,12 +64,12 @@ def test_a_client_is_cut_off_by_a_revocation_or_a_lost_group_but_not_by_expiry(s
     assert is_listed(node)
     assert "token-expired" not in as_admin(node, "/roster/v1/doctor")
 
-    node.command("identity", "revoke", account.identity)
+    node.command("user", "revoke", account.identity)
     wait_until(lambda: not is_listed(node), START, "the removal")
     client.is_refused("update 2", START)
-    assert re.search(f"service-account-{account.name} +revoked", node.command("identity", "list"))
+    assert re.search(f"service-account-{account.name} +revoked", node.command("user", "list", "--external"))
 
-    node.command("identity", "restore", account.identity)
+    node.command("user", "restore", account.identity)
     wait_until(lambda: is_listed(node), LIFESPAN + START, "the return with a new token")
 
     account.leave_group()
@@ -90,7 +90,7 @@ def test_a_client_whose_password_has_expired_is_named_and_not_moved(stage, realm
 
     as_admin(node, "/nacos/v2/core/loader/reloadCurrent?count=0")
     client.is_quiet(5)
-    assert re.search("active +shop +1 ", node.command("identity", "list")), "it has reconnected"
+    assert re.search("active +shop +1 ", node.command("user", "list", "--external")), "it has reconnected"
     assert is_listed(node)
 
 

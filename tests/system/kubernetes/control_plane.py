@@ -54,7 +54,7 @@ KUBERNETES = Kubernetes(
 
 
 class RequestError(AssertionError):
-    """Kubernetes or Roster has refused a request."""
+    """Kubernetes or Roster has rejected a request."""
 
 
 def eventually(read, expected=True, seconds=60, pause=0.05):
@@ -84,7 +84,7 @@ class ControlPlane(contextlib.ExitStack):
         self.admin_kubeconfig = self.kubeconfig("admin", self.token)
 
     def _make_certificates(self):
-        """Makes two, because rustls refuses a server whose certificate is that of a CA."""
+        """Makes two, because rustls rejects a server whose certificate is that of a CA."""
         request = "openssl req -x509 -nodes -newkey ec -pkeyopt ec_paramgen_curve:P-256"
         ca = f"{request} -subj /CN=ca -out ca.pem -keyout ca.key"
         server = (
@@ -112,7 +112,7 @@ class ControlPlane(contextlib.ExitStack):
                 "bind-address": self.host,
                 "advertise-address": self.host,
                 "secure-port": self.port,
-                "endpoint-reconciler-type": "none",  # it would refuse the loopback address
+                "endpoint-reconciler-type": "none",  # it would reject the loopback address
                 "service-cluster-ip-range": f"{SERVICE_RANGE},fd96::/112",
                 "tls-cert-file": pem,
                 "tls-private-key-file": key,

@@ -221,7 +221,7 @@ def test_export_leaves_out_only_bad_addresses(world):
 
     world.wait_for_export("db", "10.8.0.1:1", "10.8.0.2:2", "fd00::1:1", "fd00::2:1", "fd00::3:1")
     status = [world.stage.roster, "site", "status", "--server", world.nodes[0].address]
-    eventually(lambda: run(*status).count("is left out"), len(bad) + 1)
+    eventually(lambda: run(*status).count("is skipped"), len(bad) + 1)
     for item in world.slices("db"):
         assert [(port["name"], port["appProtocol"]) for port in item["ports"]] == [
             ("sql", "postgres")
@@ -363,7 +363,7 @@ def test_roles_of_the_plain_manifests_and_for_all_namespaces(world):
 
 @pytest.fixture(scope="module")
 def fleet(shared_world):
-    """250 pods, which must be callable in every revision from now on, and an exported service."""
+    """250 pods, which must be available in every revision from now on, and an exported service."""
     shared_world.create_service("fleet")
     grow_fleet(shared_world, *[f"10.20.0.{number}" for number in range(250)])
     export_one_instance(shared_world, "outside")

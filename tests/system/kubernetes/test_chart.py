@@ -98,7 +98,7 @@ def test_single_node_bootstraps_alone(single):
     assert {"name": "PEERS", "value": "roster-0.roster-headless:8848"} in single.container()["env"]
 
 
-def test_degraded_cluster_refuses_updates_but_can_grow(degraded):
+def test_degraded_cluster_rejects_updates_but_can_grow(degraded):
     healthy_pod = degraded.pod(2)["metadata"]["uid"]
     for value in ("image.tag=v2", "settings.log_format=text"):
         with pytest.raises(CommandError, match=ONE_IS_DOWN):
@@ -125,9 +125,9 @@ def test_probes_cannot_have_a_client_certificate(healthy):
 
 
 def test_repair_can_be_forced_once(degraded):
-    with pytest.raises(CommandError, match=r"repairRevision=\d+") as refusal:
+    with pytest.raises(CommandError, match=r"repairRevision=\d+") as rejection:
         degraded.upgrade("image.tag=v3")
-    degraded.upgrade("image.tag=v3", re.search(r"repairRevision=\d+", str(refusal.value))[0])
+    degraded.upgrade("image.tag=v3", re.search(r"repairRevision=\d+", str(rejection.value))[0])
     degraded.settle(3)
 
     degraded.set_ready(0, ready=False)

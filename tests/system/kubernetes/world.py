@@ -46,7 +46,7 @@ class Watch:
     def __init__(self, node, service):
         self.hosts = {}
         self.needed = set()
-        self.callable = set()
+        self.available = set()
         self.missed = set()
         self.revisions = 0
 
@@ -56,10 +56,10 @@ class Watch:
 
     def wait_for(self, ips):
         """Waits until at least these IPs can be called."""
-        eventually(lambda: ips - self.callable, set())
+        eventually(lambda: ips - self.available, set())
 
     def wait_for_exactly(self, ips):
-        eventually(lambda: ips ^ self.callable, set())
+        eventually(lambda: ips ^ self.available, set())
 
     def _follow(self, lines):
         event = None
@@ -84,7 +84,7 @@ class Watch:
     def _finish_revision(self):
         ips = {host["ip"] for host in self.hosts.values() if host["healthy"] and host["enabled"]}
         self.missed |= self.needed - ips
-        self.callable = ips
+        self.available = ips
         self.revisions += 1
 
 
@@ -95,7 +95,7 @@ class World:
         self.plane = plane
         self.call = plane.call
         self.stage = stage
-        self.fleet = set()  # the IPs of the service `fleet` that must be callable
+        self.fleet = set()  # the IPs of the service `fleet` that must be available
         self.watches = {}  # of that service, by node
 
         for name in ("registry", "shop", "private"):
@@ -161,7 +161,7 @@ class World:
             if text is not None:
                 return text
             time.sleep(0.5)
-        raise RequestError(f"Roster refuses {method} {path} {query}")
+        raise RequestError(f"Roster rejects {method} {path} {query}")
 
     def status(self, node=None):
         origins = json.loads(self.ask("/roster/v1/origins", node=node))["origins"]
@@ -298,7 +298,7 @@ class World:
         return eventually(lambda: self.exported(service), sorted(wanted))
 
     def need(self, ips):
-        """These pods of the service `fleet` must become callable at all nodes, and stay so."""
+        """These pods of the service `fleet` must become available at all nodes, and stay so."""
         self.fleet = ips
         for node in self.nodes:
             if node not in self.watches:

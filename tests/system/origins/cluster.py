@@ -56,8 +56,8 @@ class Cluster:
         for node in self.nodes:
             node.kill()
 
-    def run(self, *words, login="", refusal=None):
-        """The output of a command of `roster`. With `refusal`, it must fail with this text."""
+    def run(self, *words, login="", rejection=None):
+        """The output of a command of `roster`. With `rejection`, it must fail with this text."""
         env = {name: value for name, value in os.environ.items() if not name.startswith("ROSTER_")}
         env |= {"ROSTER_SERVER": self.entry.address, "ROSTER_SOURCE_LOGIN": login}
         if isinstance(self.entry, GuardedNode):
@@ -65,9 +65,9 @@ class Cluster:
 
         argv = [self.entry.binary, *words]
         result = subprocess.run(argv, env=env, text=True, capture_output=True, timeout=2 * WAIT)
-        if refusal:
-            assert result.returncode != 0, f"the command was not refused: {result.stdout}"
-            assert refusal in result.stderr, result.stderr
+        if rejection:
+            assert result.returncode != 0, f"the command was not rejected: {result.stdout}"
+            assert rejection in result.stderr, result.stderr
         else:
             assert result.returncode == 0, result.stderr
         return result.stdout

@@ -41,11 +41,11 @@ class Migration:
         for sdk in CONSUMERS:
             self.move_consumer(sdk, self.source)
 
-    def migrate(self, command, password=PASSWORD, refusal=None):
+    def migrate(self, command, password=PASSWORD, rejection=None):
         """Runs a subcommand of `roster migrate` that connects to the source."""
         flags = ["--source-ca", self.source.entry.files / "ca.pem", "--retain-missing", "5s"]
         login = f"{ADMIN}:{password}"
-        self.target.run("migrate", command, *self.source.urls, *flags, login=login, refusal=refusal)
+        self.target.run("migrate", command, *self.source.urls, *flags, login=login, rejection=rejection)
 
     def start(self):
         with self.complete_lists():
@@ -121,16 +121,16 @@ def halfway(migration):
 def test_start_needs_the_ca_and_the_password(migration):
     urls = migration.source.urls
     login = f"{ADMIN}:{PASSWORD}"
-    migration.target.run("migrate", "start", *urls, login=login, refusal="certificate")
-    migration.migrate("start", password="wrong", refusal="login")
+    migration.target.run("migrate", "start", *urls, login=login, rejection="certificate")
+    migration.migrate("start", password="wrong", rejection="credentials")
 
     migration.start()
 
 
 @pytest.mark.usefixtures("halfway")
 def test_migration_cannot_end_with_clients_on_both_sides(migration):
-    migration.target.run("migrate", "finish", refusal="2 clients remain")
-    migration.target.run("migrate", "abort", refusal="2 instances")
+    migration.target.run("migrate", "finish", rejection="2 clients remain")
+    migration.target.run("migrate", "abort", rejection="2 instances")
 
     migration.settle()
 
@@ -216,7 +216,7 @@ def test_single_node_returns_with_its_instances_and_finishes(stage, migration):
     with migration.complete_lists():
         target.wait_for_status(imported=0, held=0)
         # The source is a Roster, which shows no password hashes.
-        target.run("migrate", "finish", refusal="--waive accounts")
+        target.run("migrate", "finish", rejection="--waive accounts")
         target.run("migrate", "finish", "--waive", "accounts")
         wait_for_value(lambda: migration.source.metric("roster_instances"), 0)
 

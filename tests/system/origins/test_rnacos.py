@@ -124,7 +124,7 @@ def check_inventory(mirror):
     assert inventory["persistentInstanceCount"] == 1
     assert inventory["configCount"] == 3
 
-    mirror.target.run("migrate", "start", mirror.url, refusal="--read-only")
+    mirror.target.run("migrate", "start", mirror.url, rejection="--read-only")
     assert mirror.instances("ip") == {}
     assert mirror.config(YAML) == []
     assert mirror.target.status() == {}
@@ -238,7 +238,7 @@ def check_finish(mirror):
     change = "/nacos/v1/cs/configs?dataId=ready&group=SHOP&content=no"
     assert mirror.target.entry.get(change, "POST") == "true"
 
-    mirror.target.run("migrate", "finish", refusal="does not list its clients")
+    mirror.target.run("migrate", "finish", rejection="does not list its clients")
     mirror.target.run("migrate", "finish", "--force")
 
 

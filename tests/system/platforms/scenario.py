@@ -52,11 +52,11 @@ def restore(stage, node):
     content = stored_config(node)
     backup, data = stage.path("backup"), node.directory / "data"
     # With a host name, this also tests the resolver of the system.
-    run(node.binary, "cluster", "backup", backup, "--server", f"localhost:{node.port}")
+    run(node.binary, "backup", "create", backup, "--server", f"localhost:{node.port}")
     interrupt(node)
 
     shutil.rmtree(data)
-    run(node.binary, "cluster", "restore", backup, "--data", data, "--advertise", node.address)
+    run(node.binary, "backup", "restore", backup, "--data", data, "--advertise", node.address)
     node.start(SLOW)
     assert stored_config(node) == content
     interrupt(node)

@@ -56,7 +56,7 @@ spec:
           - name: backup
             image: {{ printf "%s:%s" .Values.image.repository (.Values.image.tag | default .Chart.AppVersion) }}
             imagePullPolicy: {{ .Values.image.pullPolicy }}
-            args: [cluster, backup, /backups, --keep, {{ .Values.backup.keep | quote }}]
+            args: [backup, create, /backups, --keep, {{ .Values.backup.keep | quote }}]
             env:
             - name: ROSTER_SERVER
               value: {{ if $onlyTls }}https://{{ end }}{{ $name }}.{{ .Release.Namespace }}:8848

@@ -20,7 +20,7 @@ spec:
   replicas: {{ .Values.replicas }}
   # A new cluster needs all its nodes, so all pods start at once. Updates still go one pod at a time, beginning with the last.
   podManagementPolicy: Parallel
-  # A ready node may refuse lists of persistent instances for up to 5 s after its start. An update waits for that before the
+  # A ready node may reject lists of persistent instances for up to 5 s after its start. An update waits for that before the
   # next pod.
   minReadySeconds: 10
   # Claims are kept when pods or the StatefulSet are deleted. To delete a claim empties a node: see docs/guides/members.md.

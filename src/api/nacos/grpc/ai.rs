@@ -14,7 +14,7 @@ use roster_wire::{AiRequest, Body, MCP_VERSION_LABEL, RequestError, ResponseShap
 use serde_json::json;
 
 use crate::nacos::grpc::{
-    authorization::auth_refusal,
+    authorization::auth_rejection,
     request::{AGENT, UnaryService},
 };
 
@@ -69,7 +69,7 @@ impl UnaryService {
                 let detail = registry
                     .detail(&selector, version.as_deref(), registration)
                     .await;
-                let detail = detail.map_err(refusal)?;
+                let detail = detail.map_err(ai_error)?;
                 return Ok(wire::ai_response(member, &detail.to_json()));
             }
             AiRequest::Release(release) => return self.release(&release, principal).await,
@@ -81,7 +81,7 @@ impl UnaryService {
             } => {
                 let registry = self.registries(principal);
                 let found = registry.service_of_version(&name, version.as_deref()).await;
-                let (version, service) = found.map_err(refusal)?;
+                let (version, service) = found.map_err(ai_error)?;
                 authorize(
                     principal,
                     connection,
@@ -144,7 +144,7 @@ impl UnaryService {
         let key = entries
             .release(release, ReleaseMode::Add)
             .await
-            .map_err(refusal)?;
+            .map_err(ai_error)?;
         Ok(match name.kind {
             EntryKind::McpServer => text_response("mcpId", &key.id),
             EntryKind::Agent => wire::done(),
@@ -167,10 +167,10 @@ impl UnaryService {
                 registry
                     .service_of_version(name, version)
                     .await
-                    .map_err(refusal)?
+                    .map_err(ai_error)?
                     .1,
             ],
-            None => registry.services(name).await.map_err(refusal)?,
+            None => registry.services(name).await.map_err(ai_error)?,
         };
 
         let client = self.runtime().reader().views().client(connection.id());
@@ -217,13 +217,13 @@ fn authorize(
         .authorize(operation, service)
         .map(drop)
         .map_err(|why| {
-            connection.login().refuse(operation, service.target());
-            auth_refusal(&why, AGENT)
+            connection.login().reject(operation, service.target());
+            auth_rejection(&why, AGENT)
         })
 }
 
 /// The Nacos error for a request that has failed.
-fn refusal(error: AiError) -> RequestError {
+fn ai_error(error: AiError) -> RequestError {
     let why = error.to_string();
     let code = match error {
         AiError::NoEntry(..) | AiError::NoVersion(..) => 404,
@@ -233,7 +233,7 @@ fn refusal(error: AiError) -> RequestError {
         AiError::Unconfirmed | AiError::Auth(AuthError::Node(_)) => 503,
         AiError::Auth(AuthError::Group(GroupError::Rejected(NodeError::Registry(_)))) => 400,
         AiError::Auth(AuthError::Group(failure)) => failure.status().as_u16().into(),
-        AiError::Auth(denial) => return auth_refusal(&denial, AGENT),
+        AiError::Auth(denial) => return auth_rejection(&denial, AGENT),
     };
     RequestError::for_caller(code, why)
 }

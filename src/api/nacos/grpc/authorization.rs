@@ -12,15 +12,16 @@ use roster_wire::{
 };
 
 /// Decodes a request and checks its sender's permission. To save work, an unauthenticated request
-/// is refused before decoding if its type needs authentication or its body is long. The connection
-/// records the session and any refusal.
+/// is rejected before decoding if its type needs authentication or its body is long. The connection
+/// records the session and any rejection.
 pub(crate) fn authorize(
     principal: &Principal,
     connection: &Connection,
     kind: RequestType,
     body: &[u8],
 ) -> Result<Authorized<Request>, RequestError> {
-    require_login(principal, kind, body).map_err(|why| auth_refusal(&why, &connection.agent()))?;
+    require_login(principal, kind, body)
+        .map_err(|why| auth_rejection(&why, &connection.agent()))?;
 
     let request = wire::decode(kind, body)?;
     // These requests share their type with their opposites. Only the body tells them apart.
@@ -39,20 +40,20 @@ pub(crate) fn authorize(
         "operation requested"
     );
 
-    // The connection remembers sessions and refusals, so that it can be closed when a session is
+    // The connection remembers sessions and rejections, so that it can be closed when a session is
     // revoked or a missing permission is granted.
     let authorized = if let Some(session) = principal.session() {
         connection.login().record(session);
         let target = request.target();
         let authorized = principal.authorize(operation, request);
         if authorized.is_err() {
-            connection.login().refuse(operation, target);
+            connection.login().reject(operation, target);
         }
         authorized
     } else {
         principal.authorize(operation, request)
     };
-    authorized.map_err(|why| auth_refusal(&why, &connection.agent()))
+    authorized.map_err(|why| auth_rejection(&why, &connection.agent()))
 }
 
 /// Fails if the sender has no login, unless the request is both public and short.
@@ -134,19 +135,19 @@ fn login_in(headers: Option<&HashMap<String, String>>) -> Credentials<'_> {
 
 /// Converts an authorization error to the response from which the client's SDK recovers. Java logs
 /// in again only after a response of the type of the request. Go and Rust never repeat a
-/// registration that was refused in this way.
-pub(super) fn auth_refusal(why: &AuthError, agent: &str) -> RequestError {
+/// registration that was rejected in this way.
+pub(super) fn auth_rejection(why: &AuthError, agent: &str) -> RequestError {
     if let AuthError::Node(_) | AuthError::Oidc(OidcError::Unavailable(_)) = why {
         return RequestError::retryable(RequestError::NOT_READY, why.to_string());
     }
     let sdk = Sdk::of(agent);
     let is_lasting = matches!(why, AuthError::Denied(_));
-    let refusal = if sdk == Sdk::Rust || (sdk == Sdk::Go && !is_lasting) {
+    let rejection = if sdk == Sdk::Rust || (sdk == Sdk::Go && !is_lasting) {
         RequestError::retryable
     } else {
         RequestError::for_caller
     };
-    refusal(403, why.to_string())
+    rejection(403, why.to_string())
 }
 
 #[cfg(test)]
@@ -157,7 +158,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_sdk_is_refused_in_the_form_from_which_it_recovers() {
+    fn each_sdk_is_rejected_in_the_form_from_which_it_recovers() {
         let (login, right) = (
             AuthError::Token(TokenError::Expired),
             AuthError::Denied(roster_engine::acl::Account::Local("ann".into())),
@@ -180,16 +181,16 @@ mod tests {
                 [ResponseShape::Typed, ResponseShape::Typed],
             ),
         ] {
-            let shapes = [&login, &right].map(|why| auth_refusal(why, agent));
+            let shapes = [&login, &right].map(|why| auth_rejection(why, agent));
             assert_eq!(
-                shapes.each_ref().map(|refusal| refusal.shape),
+                shapes.each_ref().map(|rejection| rejection.shape),
                 expected,
                 "{agent}"
             );
             assert!(
                 shapes
                     .iter()
-                    .all(|refusal| (refusal.result, refusal.code) == (500, 403)),
+                    .all(|rejection| (rejection.result, rejection.code) == (500, 403)),
                 "{agent}"
             );
         }

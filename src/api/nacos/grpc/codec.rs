@@ -212,23 +212,29 @@ mod tests {
             request.metadata.get_or_insert_default().headers = headers.collect();
             request.encode_to_vec()
         };
-        let refusal = |message: &[u8]| decoded(None, &framed(0, message)).err();
-        let refused = Some(Code::ResourceExhausted);
+        let rejection = |message: &[u8]| decoded(None, &framed(0, message)).err();
+        let rejected = Some(Code::ResourceExhausted);
 
-        assert_eq!(refusal(&with_headers(limits::ENVELOPE_HEADERS, 500)), None);
         assert_eq!(
-            refusal(&with_headers(limits::ENVELOPE_HEADERS + 1, 1)),
-            refused
+            rejection(&with_headers(limits::ENVELOPE_HEADERS, 500)),
+            None
         );
-        assert_eq!(refusal(&with_headers(1, limits::ENVELOPE_BYTES)), refused);
+        assert_eq!(
+            rejection(&with_headers(limits::ENVELOPE_HEADERS + 1, 1)),
+            rejected
+        );
+        assert_eq!(
+            rejection(&with_headers(1, limits::ENVELOPE_BYTES)),
+            rejected
+        );
 
         let half = with_headers(1, limits::ENVELOPE_BYTES / 2);
-        assert_eq!(refusal(&half), None);
-        assert_eq!(refusal(&half.repeat(2)), refused);
+        assert_eq!(rejection(&half), None);
+        assert_eq!(rejection(&half.repeat(2)), rejected);
     }
 
     #[test]
-    fn incomplete_and_oversized_requests_are_refused() {
+    fn incomplete_and_oversized_requests_are_rejected() {
         let whole = framed(0, &payload("HealthCheckRequest", "{}").encode_to_vec());
         for end in 0..whole.len() {
             assert_eq!(

@@ -57,7 +57,7 @@ impl UnaryService {
         let committed = self
             .read_when_ready(|runtime| runtime.reader().committed_configs())
             .await
-            .map_err(|rejection| config_refusal(&rejection))?;
+            .map_err(|rejection| config_rejection(&rejection))?;
         let config = committed.query(key, &connection.recipient(), tag);
 
         // Record what was served, so that operators can see which content a listener has. A tag in
@@ -95,7 +95,7 @@ impl UnaryService {
             ..principal.author()
         };
 
-        write(principal, id, Proposal::Config(operation), config_refusal).await?;
+        write(principal, id, Proposal::Config(operation), config_rejection).await?;
         Ok(wire::done())
     }
 
@@ -140,14 +140,14 @@ impl UnaryService {
         });
         let outdated = comparing
             .await
-            .map_err(|rejection| config_refusal(&rejection))?;
+            .map_err(|rejection| config_rejection(&rejection))?;
         Ok(wire::changed_configs(outdated.into_iter()))
     }
 }
 
 /// Converts an error of the engine for a config request: 503 if a retry can help, 500 for a failed
 /// compare-and-set, and 400 otherwise.
-fn config_refusal(rejection: &NodeError) -> RequestError {
+fn config_rejection(rejection: &NodeError) -> RequestError {
     match rejection {
         // Not 300, which means that the config does not exist. SDKs try again after this type of
         // response.

@@ -12,7 +12,7 @@ use roster_runtime::{Runtime, connection::Connection};
 use roster_wire as wire;
 use roster_wire::{Body, FuzzyWatchParams, FuzzyWatchRequest, RequestError};
 
-use crate::nacos::grpc::request::{UnaryService, refusal};
+use crate::nacos::grpc::request::{UnaryService, engine_error};
 
 /// The code of Nacos if too many names match a pattern.
 const TOO_MANY_MATCHES: i32 = 50311;
@@ -47,12 +47,12 @@ impl UnaryService {
         };
         self.runtime()
             .handle(input)
-            .map_err(|rejection| watch_refusal(&rejection))?;
+            .map_err(|rejection| watch_rejection(&rejection))?;
 
         let mut matches = self
             .read_when_ready(|runtime| find_matches(runtime, &pattern, principal))
             .await
-            .map_err(|rejection| refusal(&rejection))?;
+            .map_err(|rejection| engine_error(&rejection))?;
         // `find_matches` returns one name beyond the limit, to show that there are more.
         let is_truncated = matches.len() > limits::MATCHES;
         if is_truncated {
@@ -94,13 +94,13 @@ impl UnaryService {
     }
 }
 
-/// The response to a watch that the engine has refused.
-fn watch_refusal(rejection: &NodeError) -> RequestError {
+/// The response to a watch that the engine has rejected.
+fn watch_rejection(rejection: &NodeError) -> RequestError {
     match rejection {
         NodeError::Registry(error @ RegistryError::TooManyPatterns) => {
             RequestError::for_caller(rejection.code(), error.to_string())
         }
-        _ => refusal(rejection),
+        _ => engine_error(rejection),
     }
 }
 

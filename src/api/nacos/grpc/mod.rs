@@ -61,7 +61,7 @@ impl NacosGrpc {
         request.extensions_mut().insert(compression);
         let Ok(mut response) = self.stream.clone().call(request).await;
 
-        // Unless the stream was refused, its queue of pushes becomes the body of the response.
+        // Unless the stream was rejected, its queue of pushes becomes the body of the response.
         let Some(outbound) = response.extensions_mut().remove::<Arc<Outbound>>() else {
             return response.map(Body::new);
         };

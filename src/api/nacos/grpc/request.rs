@@ -72,9 +72,9 @@ struct GrpcCaller<'a> {
 impl UnaryService {
     /// Handles one unary Nacos request: authenticates it, performs it unless the node is
     /// overloaded, and reserves memory for the response. `compression` is what the client accepts
-    /// in this call. `memory` was reserved for the message. Without it, the request is refused.
-    /// Refusals are ordinary responses with an error code. `Err` is only for a `ServerCheckRequest`
-    /// that the serving policy refuses, so that the client tries another node.
+    /// in this call. `memory` was reserved for the message. Without it, the request is rejected.
+    /// Rejections are ordinary responses with an error code. `Err` is only for a
+    /// `ServerCheckRequest` that the serving policy rejects, so that the client tries another node.
     pub(super) async fn request(
         &self,
         payload: &Payload,
@@ -190,7 +190,7 @@ impl UnaryService {
         match kind {
             RequestType::ServiceQuery => connection.load().sheds_query(),
             RequestType::BatchInstance => self.must_shed_registration(connection),
-            // Not all SDKs repeat a refused deregistration, so its instance would stay listed.
+            // Not all SDKs repeat a rejected deregistration, so its instance would stay listed.
             RequestType::Instance => {
                 self.must_shed_registration(connection) && !wire::may_deregister(body)
             }
@@ -218,37 +218,38 @@ impl UnaryService {
         answer: Result<BodyParts, RequestError>,
         since: Instant,
     ) -> (&'static str, BodyParts) {
-        // The text of a refusal is not logged, because it may quote the request.
+        // The text of a rejection is not logged, because it may quote the request.
         tracing::debug!(
             kind = kind.map(RequestType::name),
-            error_code = answer.as_ref().err().map(|refusal| refusal.code),
+            error_code = answer.as_ref().err().map(|rejection| rejection.code),
             "Nacos call handled"
         );
 
         let class = kind.map_or("ErrorResponse", RequestType::response);
-        let refusal = match answer {
+        let rejection = match answer {
             Ok(body) => {
                 self.metrics.request(kind, RequestResult::Ok, 0, since);
                 return (class, body);
             }
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         };
 
-        // A refusal is either a generic `ErrorResponse`, or has the class of a successful response.
-        let code = refusal.code;
-        if let ResponseShape::Error = refusal.shape {
+        // A rejection is either a generic `ErrorResponse`, or has the class of a successful
+        // response.
+        let code = rejection.code;
+        if let ResponseShape::Error = rejection.shape {
             self.metrics
                 .request(kind, RequestResult::Error, code, since);
-            return ("ErrorResponse", refusal.body().into());
+            return ("ErrorResponse", rejection.body().into());
         }
 
         let body = match kind {
-            Some(RequestType::ServiceList) => refusal.list_body(),
-            Some(RequestType::ConfigQuery) => refusal.config_body(),
-            _ => refusal.body(),
+            Some(RequestType::ServiceList) => rejection.list_body(),
+            Some(RequestType::ConfigQuery) => rejection.config_body(),
+            _ => rejection.body(),
         };
         self.metrics
-            .request(kind, RequestResult::Refused, code, since);
+            .request(kind, RequestResult::Rejected, code, since);
         (class, body.into())
     }
 
@@ -264,12 +265,12 @@ impl UnaryService {
         let connection = caller.connection;
         let body = body_of(payload);
         if self.must_shed(kind, connection, body) {
-            metrics::counter!(names::REFUSED_MESSAGES, "budget" => "backlog").increment(1);
+            metrics::counter!(names::REJECTED_MESSAGES, "budget" => "backlog").increment(1);
             return Err(overloaded(Some(kind), connection, BudgetError::Backlog));
         }
 
         // Even before the set-up, a server check is answered, and a request that only Nacos servers
-        // may send is refused. The codes and texts of the errors are those of Nacos.
+        // may send is rejected. The codes and texts of the errors are those of Nacos.
         match kind {
             RequestType::ClusterOnly(name) => {
                 return Err(RequestError::retryable(
@@ -307,7 +308,7 @@ impl UnaryService {
         if is_instance_read(&request) {
             match header_of(payload, CONSISTENCY).parse::<Consistency>() {
                 Ok(Consistency::Local) => {}
-                Ok(Consistency::Strong) => self.group.catch_up().await.map_err(raft_refusal)?,
+                Ok(Consistency::Strong) => self.group.catch_up().await.map_err(raft_rejection)?,
                 Err(unknown) => return Err(RequestError::for_caller(400, unknown.to_string())),
             }
         }
@@ -341,7 +342,13 @@ impl UnaryService {
             ),
         };
 
-        write(principal, operation, Proposal::Instance(change), refusal).await?;
+        write(
+            principal,
+            operation,
+            Proposal::Instance(change),
+            engine_error,
+        )
+        .await?;
         Ok(answer)
     }
 
@@ -450,7 +457,7 @@ impl UnaryService {
         });
         let list = subscribing
             .await
-            .map_err(|rejection| list_refusal(&rejection, connection, service))?;
+            .map_err(|rejection| list_rejection(&rejection, connection, service))?;
 
         let info = ServiceInfo {
             service,
@@ -490,7 +497,7 @@ impl UnaryService {
         });
         let list = unsubscribing
             .await
-            .map_err(|rejection| list_refusal(&rejection, connection, service))?;
+            .map_err(|rejection| list_rejection(&rejection, connection, service))?;
 
         let info = ServiceInfo {
             service,
@@ -524,7 +531,7 @@ impl UnaryService {
         });
         let list = reading
             .await
-            .map_err(|rejection| list_refusal(&rejection, connection, service))?;
+            .map_err(|rejection| list_rejection(&rejection, connection, service))?;
 
         let info = ServiceInfo {
             service,
@@ -558,7 +565,7 @@ impl UnaryService {
     }
 
     /// Waits a moment if this node is still catching up with Raft after its start. Fails if the
-    /// node still refuses reads then.
+    /// node still rejects reads then.
     async fn catch_up(&self) -> Result<(), NodeError> {
         self.read_when_ready(|runtime| runtime.reader().available().map(drop))
             .await
@@ -592,7 +599,7 @@ impl UnaryService {
         self.connections
             .write(connection, input)
             .await
-            .map_err(|rejection| refusal(&rejection))
+            .map_err(|rejection| engine_error(&rejection))
     }
 
     /// Removes what this connection publishes for a service. `instance` is what the request names.
@@ -624,7 +631,7 @@ impl UnaryService {
         self.connections
             .runtime()
             .handle(input)
-            .map_err(|rejection| refusal(&rejection))
+            .map_err(|rejection| engine_error(&rejection))
     }
 }
 
@@ -676,7 +683,7 @@ fn reserve_decoded(
     if body.len() <= SHORT_BODY_BYTES {
         return Ok(arrived);
     }
-    // A sender without the required login is refused before a long body is decoded.
+    // A sender without the required login is rejected before a long body is decoded.
     let quota_key = caller.principal.quota_key();
     if matches!(quota_key, QuotaKey::Anonymous(_)) {
         return Ok(arrived);
@@ -685,7 +692,8 @@ fn reserve_decoded(
     let message_bytes = arrived.bytes().max(body.len());
     let size = JsonSize::of(body);
     let decoded_bytes = if kind.is_some_and(RequestType::is_about_ai) {
-        // A specification stays a tree, of which a release makes a copy. A larger one is not parsed.
+        // A specification stays a tree, of which a release makes a copy. A larger one is not
+        // parsed.
         2 * (body.len() + size.tree_bytes().min(limits::JSON_TREE_BYTES))
     } else {
         body.len() + size.request_bytes()
@@ -722,7 +730,7 @@ fn body_of(payload: &Payload) -> &[u8] {
     payload.body.as_ref().map_or(&[], |body| &body.value)
 }
 
-/// The error 503 for a request that is refused for lack of memory, or shed under load. It has the
+/// The error 503 for a request that is rejected for lack of memory, or shed under load. It has the
 /// response type of the request, because the Java SDK retries other types at once. The Go and Rust
 /// SDKs get an `ErrorResponse` instead: otherwise neither would register again, and Go would see an
 /// empty list.
@@ -731,13 +739,13 @@ fn overloaded(
     connection: &Connection,
     error: BudgetError,
 ) -> RequestError {
-    let is_typed = kind.is_some() && connection.profile().repeats_refused_requests;
-    let refusal = if is_typed {
+    let is_typed = kind.is_some() && connection.profile().repeats_rejected_requests;
+    let rejection = if is_typed {
         RequestError::for_caller
     } else {
         RequestError::retryable
     };
-    refusal(503, error.to_string())
+    rejection(503, error.to_string())
 }
 
 /// Whether an SDK must repeat this request over each new connection.
@@ -768,7 +776,7 @@ fn is_instance_read(request: &wire::Request) -> bool {
 
 /// Converts an error of the engine to a Nacos error, in the form that makes SDKs retry only if that
 /// can help.
-pub(crate) fn refusal(rejection: &NodeError) -> RequestError {
+pub(crate) fn engine_error(rejection: &NodeError) -> RequestError {
     match rejection {
         // The same error as from a Nacos server that is starting. It must not have the response
         // type of the request, because the Go SDK would take that for an empty list.
@@ -795,24 +803,28 @@ pub(super) async fn write(
     match writer.apply(change).await {
         Ok(_) => Ok(()),
         Err(AuthError::Group(GroupError::Rejected(rejection))) => Err(render_rejection(&rejection)),
-        Err(AuthError::Group(failure)) => Err(raft_refusal(failure)),
-        Err(denial) => Err(authorization::auth_refusal(&denial, AGENT)),
+        Err(AuthError::Group(failure)) => Err(raft_rejection(failure)),
+        Err(denial) => Err(authorization::auth_rejection(&denial, AGENT)),
     }
 }
 
 /// Converts the failure of a Raft proposal or a strong read to a Nacos error. Unless the engine
 /// rejected the request, it has code 500 and the response type of the request, so that SDKs do not
 /// retry a change that may have been made.
-pub(super) fn raft_refusal(failure: GroupError) -> RequestError {
+pub(super) fn raft_rejection(failure: GroupError) -> RequestError {
     match failure {
-        GroupError::Rejected(rejection) => refusal(&rejection),
+        GroupError::Rejected(rejection) => engine_error(&rejection),
         _ => RequestError::for_caller(500, failure.to_string()),
     }
 }
 
 /// Converts the engine's error for a query or a subscription to a Nacos error. If the list of
 /// instances is too long for the client `reader`, the text also says how to shorten it.
-fn list_refusal(rejection: &NodeError, reader: &Connection, service: &ServiceKey) -> RequestError {
+fn list_rejection(
+    rejection: &NodeError,
+    reader: &Connection,
+    service: &ServiceKey,
+) -> RequestError {
     match rejection {
         NodeError::TooLong(list) => {
             let advice = format!(
@@ -821,7 +833,7 @@ fn list_refusal(rejection: &NodeError, reader: &Connection, service: &ServiceKey
             );
             too_long(reader, list.bytes, &advice)
         }
-        other => refusal(other),
+        other => engine_error(other),
     }
 }
 

@@ -53,7 +53,7 @@ impl NacosGrpc {
                 message.extend_from_slice(&data);
                 budget_check = reserve(&message, message.len());
                 if budget_check.is_err() {
-                    // Keep only the request's type, which the refusal needs.
+                    // Keep only the request's type, which the rejection needs.
                     message = placeholder_message(peek_metadata(&message).r#type).into();
                 }
             }
@@ -125,7 +125,7 @@ fn peek_metadata(begin: &[u8]) -> Metadata {
 }
 
 /// Encodes a gRPC message with the Nacos request type `kind` and no body. It replaces a request for
-/// which there is no memory, so that the refusal can still have the response type that the client
+/// which there is no memory, so that the rejection can still have the response type that the client
 /// expects.
 fn placeholder_message(kind: String) -> Bytes {
     let payload = Payload {

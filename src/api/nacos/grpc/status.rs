@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_oversized_message_is_refused_in_the_words_of_nacos() {
+    fn an_oversized_message_is_rejected_in_the_words_of_nacos() {
         assert_eq!(
             too_large(Some(10_485_761)).message(),
             "gRPC message exceeds maximum size 10485760: 10485761"

@@ -27,7 +27,7 @@ impl bi_request_stream_server::BiRequestStream for BiStreamService {
     type requestBiStreamStream = stream::Empty<Result<Payload, Status>>;
 
     /// Opens a client's stream: spawns the task that reads its messages, and attaches the queue of
-    /// pushes to the response. Refuses if the node takes no clients.
+    /// pushes to the response. Rejects if the node takes no clients.
     async fn request_bi_stream(
         &self,
         request: Request<Streaming<Payload>>,
@@ -134,7 +134,7 @@ impl InboundStream {
     }
 
     /// Handles a `ConnectionSetupRequest`: registers the connection, or closes it if that is
-    /// refused. The stream of the first set-up carries the pushes. A client that negotiates
+    /// rejected. The stream of the first set-up carries the pushes. A client that negotiates
     /// abilities gets a `SetupAckRequest`. A malformed body is ignored.
     fn set_up(&mut self, body: &[u8], client_ip: &str) {
         let Some(setup) = wire::decode_setup(body) else {
@@ -143,14 +143,14 @@ impl InboundStream {
         };
 
         let is_first_set_up = !self.connection.is_registered();
-        if let Err(refused) =
+        if let Err(rejected) =
             self.connections
                 .register(&self.connection, &setup, client_ip, &self.outbound)
         {
-            tracing::info!(connection = %self.connection.id(), %refused, "set-up refused");
+            tracing::info!(connection = %self.connection.id(), %rejected, "setup rejected");
             self.outbound.end(None);
             self.connections
-                .close(&self.connection, CloseReason::Refused);
+                .close(&self.connection, CloseReason::Rejected);
             return;
         }
         // A connection may have several streams. Pushes use the one that has set it up first.

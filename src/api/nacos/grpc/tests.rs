@@ -138,7 +138,7 @@ fn named(service: &str) -> Value {
 }
 
 #[tokio::test]
-async fn what_is_not_agreed_on_is_refused_with_the_reason_in_the_class_of_the_request() {
+async fn what_is_not_agreed_on_is_rejected_with_the_reason_in_the_class_of_the_request() {
     let mut body = named("store");
     body["type"] = "registerInstance".into();
     body["instance"] = json!({"ip": "10.0.0.1", "port": 1});
@@ -148,10 +148,10 @@ async fn what_is_not_agreed_on_is_refused_with_the_reason_in_the_class_of_the_re
         GroupError::Busy,
     ] {
         let client = TestClient::of(failure.clone());
-        let refused = ("InstanceResponse".to_owned(), 500, failure.to_string());
+        let rejected = ("InstanceResponse".to_owned(), 500, failure.to_string());
         assert_eq!(
             client.ask("PersistentInstanceRequest", &body, "").await,
-            refused
+            rejected
         );
         // Ephemeral instances need no quorum.
         assert_eq!(client.ask("InstanceRequest", &body, "").await.1, 0);
@@ -216,7 +216,7 @@ async fn only_a_reader_that_asks_for_it_waits_for_the_others() {
 /// All that a client reads: nothing of it is said not to be there while committed changes may be
 /// missing.
 #[tokio::test(start_paused = true)]
-async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
+async fn a_node_that_is_catching_up_rejects_as_one_that_starts() {
     let client = TestClient::of(GroupError::Busy);
     let runtime = client.connections.runtime();
     let service = ServiceKey::new("", "", "store").expect("legal");
@@ -229,14 +229,14 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
         .handle(Input::Committed(vec![CommittedChange::Put(
             CommittedValue::Instance { service, instance },
         )]))
-        .expect("never refused");
+        .expect("never rejected");
     let mut own = named("own");
     own["type"] = "registerInstance".into();
     own["instance"] = json!({"ip": "10.0.0.1", "port": 1});
     assert_eq!(client.ask("InstanceRequest", &own, "").await.1, 0);
     runtime
         .handle(data_state(DataState::CatchingUp))
-        .expect("never refused");
+        .expect("never rejected");
     let reads = |name: &str| {
         let mut body = named(name);
         (body["subscribe"], body["pageNo"], body["pageSize"]) = (true.into(), 1.into(), 10.into());
@@ -268,7 +268,7 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     assert!(check().await.is_err(), "new clients try another node");
     runtime
         .handle(fenced(Fence::Unreadable))
-        .expect("never refused");
+        .expect("never rejected");
     assert!(check().await.is_ok());
     for (kind, body) in reads("own") {
         assert_eq!(
@@ -281,7 +281,7 @@ async fn a_node_that_is_catching_up_refuses_as_one_that_starts() {
     for (kind, body) in reads("nobody") {
         runtime
             .handle(data_state(DataState::CatchingUp))
-            .expect("never refused");
+            .expect("never rejected");
         // `join!` polls the request first, so the request is waiting when the node has caught up.
         let catch_up = async { runtime.handle(data_state(DataState::Current)) };
         let (answer, _) = tokio::join!(biased; client.ask(kind, &body, ""), catch_up);

@@ -323,7 +323,7 @@ fn create_first_admin(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
 
 /// The response to a request for the first admin of a cluster that has one. Start scripts send it
 /// each time, without a login. It changes nothing, so anybody gets it. `None` for other requests.
-pub(crate) fn refuse_second_admin(api: &Api, route: &Route) -> Option<Response> {
+pub(crate) fn reject_second_admin(api: &Api, route: &Route) -> Option<Response> {
     if route.operation == OperationId::CreateFirstAdmin
         && let RouteHandler::Nacos(version, _) = route.handler
         && api.authorizer.rules().has_admin()

@@ -421,13 +421,13 @@ impl From<AiError> for NacosError {
                 EntryKind::Agent => (50_101, "Agent version not found"),
             },
             AiError::Conflict(_) => {
-                return Self::Refused(StatusCode::CONFLICT, 20_005, "resource conflict", why);
+                return Self::Rejected(StatusCode::CONFLICT, 20_005, "resource conflict", why);
             }
             AiError::Invalid(error) => return error.into(),
             AiError::Damaged(_) => return Self::server_error(why),
             AiError::Unconfirmed => return Self::unavailable(why),
             AiError::Auth(error) => return error.into(),
         };
-        Self::Refused(StatusCode::NOT_FOUND, code, message, why)
+        Self::Rejected(StatusCode::NOT_FOUND, code, message, why)
     }
 }

@@ -165,8 +165,7 @@ pub(super) fn redirect(
         && let Reply::TryAnotherNode = call.api.connections.runtime().handle(served)?
     {
         return Err(NacosError::unavailable(
-            "this node may lack changes of its cluster; repeat the heartbeat at another node"
-                .into(),
+            "this node may be behind its cluster; repeat the heartbeat at another node".into(),
         ));
     }
     Ok(())

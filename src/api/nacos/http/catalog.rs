@@ -46,11 +46,7 @@ const WITH_INSTANCES: Param = Param::boolean(
     "false",
     "Return the instances of each service instead of their number.",
 );
-const HIDE_EMPTY: Param = Param::boolean(
-    "hasIpCount",
-    "false",
-    "Leave out services without instances.",
-);
+const HIDE_EMPTY: Param = Param::boolean("hasIpCount", "false", "Omit services without instances.");
 const HIDE_EMPTY_V3: Param = Param {
     name: "ignoreEmptyService",
     ..HIDE_EMPTY

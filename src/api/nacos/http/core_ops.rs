@@ -62,7 +62,7 @@ pub(super) const GROUPS: [&str; 4] = [
 const DISABLED: [&str; 3] = ["resetRaftCluster", "removePeers", "changePeers"];
 
 /// Runs a Raft command of Nacos: `doSnapshot`, `transferLeader` or `removePeer`. Other commands are
-/// refused.
+/// rejected.
 fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let body = json_body::read(call)?;
     let body = body.as_ref();
@@ -71,7 +71,7 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         return Err(json_body::missing());
     }
     if let Err(why) = check_raft_params(call, body) {
-        return refuse_command(call, why);
+        return reject_command(call, why);
     }
 
     let value = json_body::text(call, body, "value")
@@ -88,7 +88,7 @@ fn raft(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             );
             return Err(NacosError::disabled(&text));
         }
-        unknown => return refuse_command(call, format!("Not support command : {unknown}")),
+        unknown => return reject_command(call, format!("Not support command : {unknown}")),
     };
 
     let request = call.context.audit_member_change(&change);
@@ -124,7 +124,7 @@ fn make_snapshot(call: &NacosCall<'_>, member: &str) -> Result<NextStep, NacosEr
         if member != own {
             let why =
                 format!("{own} makes no snapshot on {member}; send the command to {member} itself");
-            return refuse_command(call, why);
+            return reject_command(call, why);
         }
     }
 
@@ -146,8 +146,8 @@ fn parse_member(value: &str) -> Result<String, NacosError> {
     }
 }
 
-/// Refuses a Raft command. The v1 and v2 APIs report that in the body, with status 200.
-fn refuse_command(call: &NacosCall<'_>, why: String) -> Result<NextStep, NacosError> {
+/// Rejects a Raft command. The v1 and v2 APIs report that in the body, with status 200.
+fn reject_command(call: &NacosCall<'_>, why: String) -> Result<NextStep, NacosError> {
     match call.version {
         V1 | V2 => Ok(rest_fault(500, &why)),
         V3 => Err(NacosError::validation(why)),

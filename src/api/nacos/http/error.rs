@@ -47,7 +47,7 @@ pub(super) enum NacosError {
     /// The sender may not do this.
     Forbidden(AuthError),
     /// All other errors: HTTP status, Nacos error code, name of the code, and what is wrong.
-    Refused(StatusCode, u32, &'static str, String),
+    Rejected(StatusCode, u32, &'static str, String),
     /// The id or the name of a namespace is invalid. The v1 API only answers `false`.
     IllegalNamespace(String),
     /// A namespace with this id exists already.
@@ -62,7 +62,7 @@ pub(super) enum NacosError {
 impl NacosError {
     /// The error with status 400 for a parameter that cannot be read or has an invalid value.
     pub(super) fn validation(text: impl std::fmt::Display) -> Self {
-        Self::Refused(
+        Self::Rejected(
             StatusCode::BAD_REQUEST,
             20_002,
             "parameter validate error",
@@ -80,18 +80,18 @@ impl NacosError {
     /// The error with status 400 for an instance whose weight is not from 0 to 10,000.
     pub(super) fn weight() -> Self {
         let text = "instance format invalid: The weights range from 0.0 to 10000.0";
-        Self::Refused(StatusCode::BAD_REQUEST, 21_001, "weight error", text.into())
+        Self::Rejected(StatusCode::BAD_REQUEST, 21_001, "weight error", text.into())
     }
 
     /// The error with status 400 for a wrong request for which Nacos has no special code. It gets
     /// the general code 30000.
     pub(super) fn bad_request(text: impl Into<String>) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 30_000, "server error", text.into())
+        Self::Rejected(StatusCode::BAD_REQUEST, 30_000, "server error", text.into())
     }
 
     /// The error with status 500, for failures that Nacos reports as internal errors.
     pub(super) fn server_error(text: String) -> Self {
-        Self::Refused(
+        Self::Rejected(
             StatusCode::INTERNAL_SERVER_ERROR,
             30_000,
             "server error",
@@ -108,7 +108,7 @@ impl NacosError {
     /// The error with status 503 for an operation that is not possible at the moment. The caller
     /// may try again.
     pub(super) fn unavailable(text: String) -> Self {
-        Self::Refused(
+        Self::Rejected(
             StatusCode::SERVICE_UNAVAILABLE,
             30_000,
             "server error",
@@ -119,29 +119,29 @@ impl NacosError {
     /// The error with status 400 and the Nacos code "instance error": an instance is invalid, or
     /// its service does not exist.
     pub(super) fn instance(text: String) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 21_004, "instance error", text)
+        Self::Rejected(StatusCode::BAD_REQUEST, 21_004, "instance error", text)
     }
 
     /// The error with status 400 for an invalid selector of a service.
     pub(super) fn selector(text: String) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 21_006, "selector error", text)
+        Self::Rejected(StatusCode::BAD_REQUEST, 21_006, "selector error", text)
     }
 
     /// The error for a service that does not exist. It has status 400, not 404.
     pub(super) fn no_service(text: String) -> Self {
-        Self::Refused(StatusCode::BAD_REQUEST, 21_008, "service not exist", text)
+        Self::Rejected(StatusCode::BAD_REQUEST, 21_008, "service not exist", text)
     }
 
     /// The error with status 404 for a service that does not exist, in the console API of Nacos.
     pub(super) fn no_console_service(text: String) -> Self {
-        Self::Refused(StatusCode::NOT_FOUND, 21_008, "service not exist", text)
+        Self::Rejected(StatusCode::NOT_FOUND, 21_008, "service not exist", text)
     }
 
     /// The error with status 400 for metadata that is neither a flat JSON object nor a list of
     /// pairs. Nacos itself answers this with status 500.
     pub(super) fn metadata(given: &str) -> Self {
         let text = format!("metadata format incorrect:{given}");
-        Self::Refused(
+        Self::Rejected(
             StatusCode::BAD_REQUEST,
             21_002,
             "instance metadata error",
@@ -152,7 +152,7 @@ impl NacosError {
     /// The error with status 404 and the Nacos code "resource not found", for a missing instance,
     /// client, config or history entry.
     pub(super) fn not_found(text: impl Into<String>) -> Self {
-        Self::Refused(
+        Self::Rejected(
             StatusCode::NOT_FOUND,
             20_004,
             "resource not found",
@@ -163,7 +163,7 @@ impl NacosError {
     /// The error with status 404 and the general code 30000, for a missing service or cluster in
     /// operations for operators.
     pub(super) fn absent(text: impl Into<String>) -> Self {
-        Self::Refused(StatusCode::NOT_FOUND, 30_000, "server error", text.into())
+        Self::Rejected(StatusCode::NOT_FOUND, 30_000, "server error", text.into())
     }
 
     /// The error with status 404 and the general code 30000, for a missing service in operations
@@ -175,13 +175,13 @@ impl NacosError {
     /// The error with status 404 for a namespace that does not exist.
     pub(super) fn no_namespace(id: &str) -> Self {
         let text = format!("namespaceId [ {id} ] not exist");
-        Self::Refused(StatusCode::NOT_FOUND, 22_001, "namespace not exist", text)
+        Self::Rejected(StatusCode::NOT_FOUND, 22_001, "namespace not exist", text)
     }
 
     /// The error with status 400 when the list of nodes is filtered by a state that Nacos does not
     /// have.
     pub(super) fn illegal_state(given: &str) -> Self {
-        Self::Refused(
+        Self::Rejected(
             StatusCode::BAD_REQUEST,
             23_000,
             "illegal state",
@@ -192,7 +192,7 @@ impl NacosError {
     /// The error with status 400 and the Nacos code "parameter missing", with a text of the
     /// caller's choice.
     pub(super) fn parameter_missing(text: impl Into<String>) -> Self {
-        Self::Refused(
+        Self::Rejected(
             StatusCode::BAD_REQUEST,
             10_000,
             "parameter missing",
@@ -208,7 +208,7 @@ impl NacosError {
 
     /// The error with status 400 for a feature of Nacos that Roster does not support.
     pub(super) fn disabled(text: &str) -> Self {
-        Self::Refused(
+        Self::Rejected(
             StatusCode::BAD_REQUEST,
             40_001,
             "API function disabled.",
@@ -256,15 +256,15 @@ impl NacosError {
                  converted to null"
             )),
 
-            NacosError::Forbidden(why) => Self::Refused(
+            NacosError::Forbidden(why) => Self::Rejected(
                 StatusCode::FORBIDDEN,
                 10_403,
                 "access denied",
                 why.to_string(),
             )
             .render(version),
-            NacosError::Refused(status, _, _, why) if v1 => text(status, why),
-            NacosError::Refused(status, code, message, why) => {
+            NacosError::Rejected(status, _, _, why) if v1 => text(status, why),
+            NacosError::Rejected(status, code, message, why) => {
                 enveloped(status, code, message, Some(&why))
             }
 
@@ -320,7 +320,7 @@ impl From<GroupError> for NacosError {
     fn from(failure: GroupError) -> Self {
         match failure {
             GroupError::Rejected(rejection) => rejection.into(),
-            _ => Self::Refused(
+            _ => Self::Rejected(
                 failure.status(),
                 30_000,
                 "server error",
@@ -332,7 +332,7 @@ impl From<GroupError> for NacosError {
 
 impl From<BudgetError> for NacosError {
     fn from(error: BudgetError) -> Self {
-        Self::Refused(error.status(), 30_000, "server error", error.to_string())
+        Self::Rejected(error.status(), 30_000, "server error", error.to_string())
     }
 }
 
@@ -360,7 +360,7 @@ impl From<NodeError> for NacosError {
         // The text of `node_error` is that of `cause` with the prefix `errCode: ..., errMsg: `.
         // Some answers have this prefix, and others do not.
         let bad = |code, message| {
-            Self::Refused(StatusCode::BAD_REQUEST, code, message, cause.to_string())
+            Self::Rejected(StatusCode::BAD_REQUEST, code, message, cause.to_string())
         };
         match cause {
             RegistryError::NamespaceExists(id) => Self::NamespaceExists(id.clone()),
@@ -382,7 +382,7 @@ impl From<NodeError> for NacosError {
             }
 
             RegistryError::Config(ConfigError::Changed(..) | ConfigError::ApplyConflict(..)) => {
-                Self::Refused(
+                Self::Rejected(
                     StatusCode::INTERNAL_SERVER_ERROR,
                     20_005,
                     "resource conflict",

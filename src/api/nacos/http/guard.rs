@@ -1,4 +1,4 @@
-//! Refuses requests before they reach their handler. This happens while the node is loading the
+//! Rejects requests before they reach their handler. This happens while the node is loading the
 //! data of its cluster. In the v1 API it also happens when a switch limits the path or sets the
 //! server to down, and for unknown methods.
 
@@ -23,25 +23,25 @@ const GUARDED: [(&str, ApiVersion); 5] = [
     (prometheus::ROOT, ApiVersion::V1),
 ];
 
-/// The response that refuses a Nacos request because the node is loading or, in the v1 naming API,
-/// because of a switch or the method HEAD. Counts the refusal in the metrics. `None` if the request
-/// may pass. This is no layer of the router, because a layer would cost each request more.
-pub(crate) fn refusal(api: &Api, request: &Request) -> Option<Response> {
+/// The response that rejects a Nacos request because the node is loading or, in the v1 naming API,
+/// because of a switch or the method HEAD. Counts the rejection in the metrics. `None` if the
+/// request may pass. This is no layer of the router, because a layer would cost each request more.
+pub(crate) fn rejection(api: &Api, request: &Request) -> Option<Response> {
     let clients = api.policy().clients;
-    let (version, refusal) = if http::is_v1(api, request.uri()) {
+    let (version, rejection) = if http::is_v1(api, request.uri()) {
         (
             ApiVersion::V1,
-            refused_by(&api.switches(), clients, request)?,
+            rejected_by(&api.switches(), clients, request)?,
         )
     } else {
         // Console paths are also served at the root.
         let path = request.uri().path();
-        refused_while(clients, api.settings.context.strip(path).unwrap_or(path))?
+        rejected_while(clients, api.settings.context.strip(path).unwrap_or(path))?
     };
-    api.refusal_counters[version as usize]
+    api.rejection_counters[version as usize]
         .begin(request.method().as_str())
-        .answered(refusal.status().as_u16());
-    Some(refusal)
+        .answered(rejection.status().as_u16());
+    Some(rejection)
 }
 
 /// The server status for Nacos clients: `Starting` while the node is loading, and otherwise what
@@ -57,7 +57,7 @@ pub(super) fn status(switches: &Switches, clients: Clients) -> ServerStatus {
 /// While the node is loading, the 503 response and its API version for a path of the v2 or v3
 /// naming API or of Prometheus discovery. `None` at other times, for other paths, and for the
 /// metrics of operators.
-fn refused_while(clients: Clients, path: &str) -> Option<(ApiVersion, Response)> {
+fn rejected_while(clients: Clients, path: &str) -> Option<(ApiVersion, Response)> {
     if clients != Clients::Defer {
         return None;
     }
@@ -75,10 +75,10 @@ fn is_status_path(path: &str) -> bool {
         .any(|end| path.trim_end_matches('/').ends_with(end))
 }
 
-/// The refusal of a v1 naming request: a switch limits its URL, the server status excludes it, or
+/// The rejection of a v1 naming request: a switch limits its URL, the server status excludes it, or
 /// its method is HEAD. `None` if the request may pass. The server status does not exclude other
 /// Nacos servers.
-fn refused_by(switches: &Switches, clients: Clients, request: &Request) -> Option<Response> {
+fn rejected_by(switches: &Switches, clients: Clients, request: &Request) -> Option<Response> {
     if let Some(status) = limited(switches, request.uri()) {
         return Some(status.into_response());
     }
@@ -96,7 +96,7 @@ fn refused_by(switches: &Switches, clients: Clients, request: &Request) -> Optio
     (request.method() == Method::HEAD).then(|| http::no_such_api(request.method(), request.uri()))
 }
 
-/// The HTTP status with which to refuse this request, if an operator has blocked a prefix of its
+/// The HTTP status with which to reject this request, if an operator has blocked a prefix of its
 /// path and query with a switch. `None` if it is not blocked.
 fn limited(switches: &Switches, uri: &Uri) -> Option<StatusCode> {
     let asked = uri.path_and_query().map_or("", |asked| asked.as_str());
@@ -128,36 +128,37 @@ mod tests {
     async fn a_loading_node_returns_no_lists() {
         let switches = Switches::default();
         let list = request("/nacos/v1/ns/instance/list?serviceName=s", "");
-        let refused = refused_by(&switches, Clients::Defer, &list).expect("refused");
-        assert_eq!(refused.status(), StatusCode::SERVICE_UNAVAILABLE);
+        let rejected = rejected_by(&switches, Clients::Defer, &list).expect("rejected");
+        assert_eq!(rejected.status(), StatusCode::SERVICE_UNAVAILABLE);
         assert_eq!(
-            text(refused).await,
+            text(rejected).await,
             "server is STARTINGnow, please try again later!"
         );
-        assert!(refused_by(&switches, Clients::Accept, &list).is_none());
-        assert!(refused_by(&switches, Clients::PreferOthers, &list).is_none());
+        assert!(rejected_by(&switches, Clients::Accept, &list).is_none());
+        assert!(rejected_by(&switches, Clients::PreferOthers, &list).is_none());
         let from_server = request("/nacos/v1/ns/instance/list", "Nacos-Server:v2");
-        assert!(refused_by(&switches, Clients::Defer, &from_server).is_none());
+        assert!(rejected_by(&switches, Clients::Defer, &from_server).is_none());
         for path in [
             "/v2/ns/instance/list",
             "/v3/client/ns/instance/list",
             "/v3/admin/ns/service/list",
             "/v3/console/ns/service/list",
         ] {
-            let (version, refused) = refused_while(Clients::Defer, path).expect(path);
+            let (version, rejected) = rejected_while(Clients::Defer, path).expect(path);
             assert_eq!(
-                (refused.status(), version == ApiVersion::V1),
+                (rejected.status(), version == ApiVersion::V1),
                 (StatusCode::SERVICE_UNAVAILABLE, false)
             );
-            let body: serde_json::Value = serde_json::from_str(&text(refused).await).expect("JSON");
+            let body: serde_json::Value =
+                serde_json::from_str(&text(rejected).await).expect("JSON");
             assert_eq!(
                 body["data"],
                 "server is STARTING now, please try again later!"
             );
-            assert!(refused_while(Clients::Accept, path).is_none());
+            assert!(rejected_while(Clients::Accept, path).is_none());
         }
         assert!(
-            refused_while(Clients::Defer, "/prometheus").is_some(),
+            rejected_while(Clients::Defer, "/prometheus").is_some(),
             "Prometheus keeps its targets then"
         );
     }
@@ -169,7 +170,7 @@ mod tests {
         assert_eq!(status(&switches, Clients::Accept).name(), "UP");
         for path in ["/nacos/v1/ns/operator/metrics", "/nacos/v1/ns/ops/metrics/"] {
             assert!(
-                refused_by(&switches, Clients::Defer, &request(path, "")).is_none(),
+                rejected_by(&switches, Clients::Defer, &request(path, "")).is_none(),
                 "{path}"
             );
         }
@@ -181,7 +182,7 @@ mod tests {
             "/v2/core/cluster/node/self",
             "/metrics",
         ] {
-            assert!(refused_while(Clients::Defer, path).is_none(), "{path}");
+            assert!(rejected_while(Clients::Defer, path).is_none(), "{path}");
         }
     }
 }

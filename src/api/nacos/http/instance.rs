@@ -178,7 +178,7 @@ fn detail(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     })
 }
 
-/// Deregisters a persistent instance. As in Nacos 3.2.2, an ephemeral one is refused: its client
+/// Deregisters a persistent instance. As in Nacos 3.2.2, an ephemeral one is rejected: its client
 /// would register it again.
 fn console_deregister(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.service()?;

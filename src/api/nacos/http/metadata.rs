@@ -58,7 +58,7 @@ mod tests {
 
     fn shown(given: &str) -> String {
         parse(given, 100).map_or_else(
-            |_| "refused".to_owned(),
+            |_| "rejected".to_owned(),
             |metadata| {
                 metadata
                     .iter()
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn nested_or_broken_metadata_is_refused() {
+    fn nested_or_broken_metadata_is_rejected() {
         for given in [
             "a",
             "a=",
@@ -96,7 +96,7 @@ mod tests {
             r#"["a"]"#,
             r#"{"a":"b""#,
         ] {
-            assert_eq!(shown(given), "refused", "{given}");
+            assert_eq!(shown(given), "rejected", "{given}");
         }
     }
 }

@@ -38,7 +38,7 @@ mod switches;
 mod udp_subscription;
 mod unserved;
 
-pub(crate) use accounts::refuse_second_admin;
+pub(crate) use accounts::reject_second_admin;
 use answer::NacosAnswer;
 use axum::{
     http::{Method, StatusCode, Uri},
@@ -47,7 +47,7 @@ use axum::{
 use call::NacosCall;
 use error::NacosError;
 use futures_util::future::BoxFuture;
-pub(crate) use guard::refusal;
+pub(crate) use guard::rejection;
 use operation::{NextStep, Operation};
 use roster_engine::acl::OperationId;
 use roster_model::{CONSISTENCY, ContextPath};
@@ -120,9 +120,9 @@ impl VersionedHandler for Operation {
         Box::pin(async move {
             match perform(NacosCall::new(context, route, version), self).await {
                 Ok(answer) => answer.render(version),
-                // A denied request gets the same refusal in all versions, unless it is a login.
+                // A denied request gets the same rejection in all versions, unless it is a login.
                 Err(NacosError::Forbidden(why)) if context.operation != OperationId::Login => {
-                    context.refusal(why)
+                    context.rejection(why)
                 }
                 Err(error) => error.render(version),
             }
@@ -146,13 +146,13 @@ async fn perform(call: NacosCall<'_>, operation: &Operation) -> Result<NacosAnsw
 
     // A page can have thousands of entries. If many callers ask for such pages at once, other
     // requests get their turn in between.
-    let turn = if operation.is_paged() {
-        Some(Box::pin(api.pages.turn(call.principal.quota_key())).await)
+    let permit = if operation.is_paged() {
+        Some(Box::pin(api.pages.acquire(call.principal.quota_key())).await)
     } else {
         None
     };
     let mut step = (operation.run)(&call)?;
-    drop(turn);
+    drop(permit);
 
     loop {
         match step {
@@ -181,8 +181,8 @@ pub(crate) fn unknown(api: &Api, request: &Request) -> Response {
     let uri = request.uri();
     if is_v1(api, uri) {
         no_such_api(request.method(), uri)
-    } else if let Some(refusal) = unserved::refusal(api, request) {
-        refusal
+    } else if let Some(rejection) = unserved::rejection(api, request) {
+        rejection
     } else {
         let message = config::alternative_to(uri.path()).unwrap_or("No message available");
         error_object(StatusCode::NOT_FOUND, uri, message)

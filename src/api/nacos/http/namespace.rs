@@ -272,7 +272,7 @@ fn is_default(id: &str) -> bool {
 }
 
 /// Checks the length and the characters of a new namespace's id, and returns the id. On most routes
-/// [`NacosCall::checked`] has refused invalid ids before, with another text.
+/// [`NacosCall::checked`] has rejected invalid ids before, with another text.
 fn legal_id(id: &str) -> Result<&str, NacosError> {
     if id.chars().count() > limits::NAMESPACE_V3 {
         return Err(NacosError::IllegalNamespace(format!(

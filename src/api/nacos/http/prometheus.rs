@@ -78,7 +78,7 @@ impl PrometheusTarget {
     }
 }
 
-/// Cluster and metadata of an instance as labels. Prometheus refuses the whole response if one
+/// Cluster and metadata of an instance as labels. Prometheus rejects the whole response if one
 /// label name is invalid, so invalid keys are changed.
 fn labels(instance: &Instance) -> BTreeMap<String, CompactString> {
     let mut labels = BTreeMap::from([("__meta_clusterName".to_owned(), instance.cluster.clone())]);

@@ -186,7 +186,7 @@ fn console_update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }
 }
 
-/// Deletes a service. That is refused while it has instances.
+/// Deletes a service. That is rejected while it has instances.
 fn remove(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let service = call.single_service()?;
     Ok(propose(MetadataOperation::Remove { service }))
@@ -237,7 +237,7 @@ impl NacosCall<'_> {
 
     /// The JSON form of the health check of a service's cluster. Only admins see its secrets.
     pub(super) fn checker<'a>(&self, cluster: &'a ClusterMetadata) -> CheckerJson<'a> {
-        CheckerJson::new(&cluster.checker, cluster.pace).with_secrets(self.principal.is_admin())
+        CheckerJson::new(&cluster.checker, cluster.timing).with_secrets(self.principal.is_admin())
     }
 
     /// Parses the parameter `protectThreshold`, 0 if it is missing. As in Nacos, it need not be

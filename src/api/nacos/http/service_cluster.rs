@@ -1,7 +1,7 @@
 //! Settings of the clusters of a service, and the health of persistent instances.
 
 use roster_model::{
-    ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, ProbePace, Proposal,
+    ClusterMetadata, HealthChecker, MetadataOperation, PersistentOperation, ProbeTiming, Proposal,
 };
 use roster_wire as wire;
 use roster_wire::CheckerJson;
@@ -85,7 +85,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     // This only rejects a request without the flag. So the default in the next line never applies.
     call.required("useInstancePort4Check", "Boolean")?;
     let use_instance_port = call.flag("useInstancePort4Check", true)?;
-    let (checker, pace) = wire::decode_checker(call.required("healthChecker", "String")?)
+    let (checker, timing) = wire::decode_checker(call.required("healthChecker", "String")?)
         .map_err(NacosError::validation)?;
 
     if call.detail(&service)?.is_none() {
@@ -103,7 +103,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         check_port,
         use_instance_port,
         metadata: call.metadata()?,
-        pace,
+        timing,
     };
     Ok(propose(MetadataOperation::UpdateCluster {
         service,
@@ -112,7 +112,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     }))
 }
 
-/// Sets the health of a persistent instance by hand. Refused unless the checker of its cluster is
+/// Sets the health of a persistent instance by hand. Rejected unless the checker of its cluster is
 /// `NONE`, because a probe would overwrite the value. For an ephemeral service with that checker it
 /// answers `ok`, and changes nothing.
 fn set_health(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
@@ -175,7 +175,7 @@ fn checkers(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     // The member `type` of each checker becomes its key.
     let mut by_type = Map::new();
     for checker in [HealthChecker::Tcp, http, mysql, HealthChecker::None] {
-        let json = json!(CheckerJson::new(&checker, ProbePace::default()));
+        let json = json!(CheckerJson::new(&checker, ProbeTiming::default()));
         if let Value::Object(mut settings) = json
             && let Some(Value::String(name)) = settings.remove("type")
         {

@@ -21,7 +21,7 @@ pub(super) const ROUTES: &[Route] = &[
 const AGGREGATION: Param = Param::boolean(
     "aggregation",
     "true",
-    "`true` for the subscribers of all nodes, `false` for those of this node.",
+    "`true` for the subscribers of all nodes, `false` for this node only.",
 );
 
 const SUBSCRIBERS: Operation = Operation::new(OperationId::ListSubscribers, subscribers).params(&[

@@ -71,7 +71,7 @@ fn read(entry: &str, value: &str) -> Result<Option<Switch>, String> {
     let value = match row.kind {
         SwitchKind::Flag => value.eq_ignore_ascii_case("true").into(),
         SwitchKind::Millis => read_millis(entry, value)?.into(),
-        SwitchKind::ProbePace => read_pace(entry, value)?,
+        SwitchKind::ProbeTiming => read_timing(entry, value)?,
         SwitchKind::Share => match number::<f64>(value)? {
             share if share > 0.0 && share.is_finite() => share.into(),
             share => return Err(format!("{entry} can not be zero or negative: {share:?}")),
@@ -129,9 +129,9 @@ fn read_millis(entry: &str, value: &str) -> Result<u64, String> {
 }
 
 /// Parses and checks the JSON with `min`, `max` and `factor` for the intervals of health checks.
-fn read_pace(entry: &str, value: &str) -> Result<Value, String> {
+fn read_timing(entry: &str, value: &str) -> Result<Value, String> {
     #[derive(Deserialize)]
-    struct Pace {
+    struct Timing {
         max: u64,
         min: u64,
         factor: f64,
@@ -142,7 +142,7 @@ fn read_pace(entry: &str, value: &str) -> Result<Value, String> {
     } else {
         ("http or tcp", 500)
     };
-    let Pace { max, min, factor } =
+    let Timing { max, min, factor } =
         serde_json::from_str(value).map_err(|fault| fault.to_string())?;
 
     if min < least {
@@ -248,7 +248,7 @@ mod tests {
     }
 
     #[track_caller]
-    fn assert_refused(entry: &str, text: &str, message: &str) {
+    fn assert_rejected(entry: &str, text: &str, message: &str) {
         assert_eq!(read(entry, text), Err(message.to_owned()), "{entry}={text}");
     }
 
@@ -300,63 +300,63 @@ mod tests {
     }
 
     #[test]
-    fn a_malformed_number_is_refused() {
-        assert_refused("distroThreshold", "abc", "For input string: \"abc\"");
-        assert_refused("clientBeatInterval", "-1", "For input string: \"-1\"");
+    fn a_malformed_number_is_rejected() {
+        assert_rejected("distroThreshold", "abc", "For input string: \"abc\"");
+        assert_rejected("clientBeatInterval", "-1", "For input string: \"-1\"");
 
         let huge = "9223372036854775808";
-        assert_refused("pushCacheMillis", huge, &format!("{huge} is too large"));
+        assert_rejected("pushCacheMillis", huge, &format!("{huge} is too large"));
     }
 
     #[test]
-    fn a_number_below_its_minimum_is_refused() {
+    fn a_number_below_its_minimum_is_rejected() {
         let message = "distroThreshold can not be zero or negative";
-        assert_refused("distroThreshold", "0", &format!("{message}: 0.0"));
-        assert_refused("distroThreshold", "NaN", &format!("{message}: NaN"));
+        assert_rejected("distroThreshold", "0", &format!("{message}: 0.0"));
+        assert_rejected("distroThreshold", "NaN", &format!("{message}: NaN"));
 
         let message = "clientBeatInterval can not be zero";
-        assert_refused("clientBeatInterval", "0", message);
+        assert_rejected("clientBeatInterval", "0", message);
 
         let message = "min cache time for http or tcp is too small(<10000)";
-        assert_refused("pushCacheMillis", "9999", message);
+        assert_rejected("pushCacheMillis", "9999", message);
 
         let message = "min default cache time  is too small(<1000)";
-        assert_refused("defaultCacheMillis", "999", message);
+        assert_rejected("defaultCacheMillis", "999", message);
     }
 
     #[test]
     fn a_push_version_needs_a_known_client_and_three_numbers() {
-        assert_refused("pushVersion", "foo:0.1.0", "unsupported client type: foo");
+        assert_rejected("pushVersion", "foo:0.1.0", "unsupported client type: foo");
 
         let message = "a client type and a version, joined by a colon";
-        assert_refused("pushVersion", "java", message);
+        assert_rejected("pushVersion", "java", message);
 
         let message = "illegal version, three numbers of at most two digits: 1.0";
-        assert_refused("pushVersion", "java:1.0", message);
+        assert_rejected("pushVersion", "java:1.0", message);
     }
 
     #[test]
-    fn health_params_out_of_range_are_refused() {
+    fn health_params_out_of_range_are_rejected() {
         let entry = "httpHealthParams";
 
         let message = "min check time for http or tcp is too small(<500)";
-        assert_refused(entry, r#"{"max":1,"min":5,"factor":3}"#, message);
+        assert_rejected(entry, r#"{"max":1,"min":5,"factor":3}"#, message);
 
         let message = "max check time for http or tcp is too small(<3000)";
-        assert_refused(entry, r#"{"max":1,"min":500,"factor":3}"#, message);
+        assert_rejected(entry, r#"{"max":1,"min":500,"factor":3}"#, message);
 
         let message = "malformed factor";
-        assert_refused(entry, r#"{"max":3000,"min":500,"factor":3}"#, message);
+        assert_rejected(entry, r#"{"max":3000,"min":500,"factor":3}"#, message);
     }
 
     #[test]
-    fn a_malformed_or_oversized_value_is_refused() {
+    fn a_malformed_or_oversized_value_is_rejected() {
         for text in ["broken", "/a:100", "/a:200,"] {
-            assert_refused("limitedUrlMap", text, "invalid input for limited urls");
+            assert_rejected("limitedUrlMap", text, "invalid input for limited urls");
         }
 
         let message = "unsupported server status: SLEEPING";
-        assert_refused("overriddenServerStatus", "SLEEPING", message);
+        assert_rejected("overriddenServerStatus", "SLEEPING", message);
 
         assert!(read("httpHealthParams", "{").is_err());
         assert!(read("masters", &"x".repeat(limits::SWITCH_VALUE + 1)).is_err());

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn broadcast_and_multicast_addresses_are_refused() {
+    fn broadcast_and_multicast_addresses_are_rejected() {
         for ip in ["0.0.0.0", "255.255.255.255", "224.0.0.1", "::", "ff02::1"] {
             assert!(!is_one_machine(&ip.parse().expect("an address")), "{ip}");
         }

@@ -15,7 +15,7 @@ const NOT_SERVED: &str = "Roster does not serve this AI API of Nacos 3. It serve
 /// The response to a request for one of these APIs, whose sender is remembered for `roster doctor`.
 /// The status is 501, because to their clients 404 means that the named entry does not exist.
 /// `None` for other paths.
-pub(super) fn refusal(api: &Api, request: &Request) -> Option<Response> {
+pub(super) fn rejection(api: &Api, request: &Request) -> Option<Response> {
     // Console paths are also served at the root.
     let path = request.uri().path();
     let path = api.settings.context.strip(path).unwrap_or(path);

@@ -31,9 +31,9 @@ use crate::{
     task::{BridgeTask, CHECK_INTERVAL},
 };
 
-/// The longest backoff after Nacos has refused a batch. The first retries come soon, because some
+/// The longest backoff after Nacos has rejected a batch. The first retries come soon, because some
 /// errors are transient.
-const REFUSED_MILLIS: Millis = 30_000;
+const REJECTED_MILLIS: Millis = 30_000;
 /// A session that fails sooner than this points to a fault of its member.
 const SHORT_SESSION_MILLIS: Millis = 3_000;
 
@@ -45,9 +45,9 @@ struct ExportedService {
     registered: ExportBatch,
     /// Whether Nacos may have something else, because an answer is missing.
     is_outcome_unknown: bool,
-    /// The instances that Nacos has refused, each with the reason. They are left out until they
+    /// The instances that Nacos has rejected, each with the reason. They are left out until they
     /// change or a retry is due.
-    refused: BTreeMap<Address, (Instance, String)>,
+    rejected: BTreeMap<Address, (Instance, String)>,
     /// The current backoff.
     pause: Millis,
     /// An instance that the last update has added.
@@ -220,11 +220,11 @@ impl ExportState {
         })
     }
 
-    /// Makes the services due whose backoff is over. Their refused instances get another try.
+    /// Makes the services due whose backoff is over. Their rejected instances get another try.
     fn queue_retries(&mut self, now: Tick) {
         while let Some((key, ())) = self.retries.pop_due(now) {
             if let Some(service) = self.services.get_mut(&key) {
-                service.refused.clear();
+                service.rejected.clear();
             }
             self.due.add(key, (), now);
         }
@@ -285,7 +285,7 @@ fn wanted_batch(task: &BridgeTask, key: &ServiceKey) -> ExportBatch {
     batch
 }
 
-/// Encodes an instance for a batch. It has no `serviceName`, because Nacos refuses the one that its
+/// Encodes an instance for a batch. It has no `serviceName`, because Nacos rejects the one that its
 /// own lists have.
 fn encode_instance(key: &ServiceKey, instance: &Instance) -> Value {
     json!({
@@ -302,12 +302,12 @@ fn encode_instance(key: &ServiceKey, instance: &Instance) -> Value {
 }
 
 impl ExportedService {
-    /// Tells the operator which instances Nacos refuses, and why the last update has failed.
+    /// Tells the operator which instances Nacos rejects, and why the last update has failed.
     fn describe_problems(&self, error: Option<&BridgeError>) -> Vec<String> {
         let mut problems = Vec::new();
-        for (address, (_, why)) in &self.refused {
+        for (address, (_, why)) in &self.rejected {
             let address = address.host_port();
-            problems.push(format!("Nacos refuses the instance {address}: {why}"));
+            problems.push(format!("Nacos rejected the instance {address}: {why}"));
         }
         if let Some(error) = error {
             problems.push(format!("its instances are not mirrored to Nacos: {error}"));
@@ -315,34 +315,34 @@ impl ExportedService {
         problems
     }
 
-    /// The backoff after a failure. It grows only if Nacos has clearly refused something.
+    /// The backoff after a failure. It grows only if Nacos has clearly rejected something.
     fn next_pause(&self) -> Millis {
         if self.is_outcome_unknown {
             1_000
         } else {
-            (self.pause * 2).clamp(250, REFUSED_MILLIS)
+            (self.pause * 2).clamp(250, REJECTED_MILLIS)
         }
     }
 
     /// Makes the batch of a service in Nacos equal to Roster's instances. One bad instance makes
-    /// Nacos refuse a whole batch, so after a refusal the new instances are bisected to find it.
+    /// Nacos reject a whole batch, so after a rejection the new instances are bisected to find it.
     async fn update(
         &mut self,
         task: &BridgeTask,
         nacos: &NacosConnection,
         key: &ServiceKey,
     ) -> Result<(), BridgeError> {
-        // Leave out what Nacos has refused, unless it has changed since.
+        // Leave out what Nacos has rejected, unless it has changed since.
         let mut wanted = wanted_batch(task, key);
-        self.refused
+        self.rejected
             .retain(|address, (instance, _)| wanted.get(address) == Some(instance));
-        wanted.retain(|address, _| !self.refused.contains_key(address));
+        wanted.retain(|address, _| !self.rejected.contains_key(address));
         if wanted == self.registered && !self.is_outcome_unknown {
             return Ok(());
         }
 
         let sent = self.send(task, nacos, key, wanted.clone()).await;
-        // Only a clear refusal points to a bad instance.
+        // Only a clear rejection points to a bad instance.
         if sent.is_ok() || self.is_outcome_unknown {
             return sent;
         }
@@ -351,8 +351,8 @@ impl ExportedService {
             .await?;
         self.bisect(task, nacos, key, &wanted).await?;
 
-        // Nacos may still have the old version of an instance whose change it has refused.
-        wanted.retain(|address, _| !self.refused.contains_key(address));
+        // Nacos may still have the old version of an instance whose change it has rejected.
+        wanted.retain(|address, _| !self.rejected.contains_key(address));
         if wanted == self.registered {
             Ok(())
         } else {
@@ -360,8 +360,8 @@ impl ExportedService {
         }
     }
 
-    /// After a refusal, registers only the wanted instances that Nacos has accepted before. Fails
-    /// if Nacos refuses even these: then the fault is with the service, and a search for a bad
+    /// After a rejection, registers only the wanted instances that Nacos has accepted before. Fails
+    /// if Nacos rejects even these: then the fault is with the service, and a search for a bad
     /// instance is futile.
     async fn fall_back_to_accepted(
         &mut self,
@@ -384,7 +384,7 @@ impl ExportedService {
     }
 
     /// Registers as many of the new and changed instances in `wanted` as Nacos accepts, and records
-    /// the others in `refused`.
+    /// the others in `rejected`.
     async fn bisect(
         &mut self,
         task: &BridgeTask,
@@ -400,7 +400,7 @@ impl ExportedService {
             return Ok(());
         }
 
-        // Try each part. A refused part is halved, until the bad instance is alone in it.
+        // Try each part. A rejected part is halved, until the bad instance is alone in it.
         let mut parts = vec![suspects.as_slice()];
         while let Some(part) = parts.pop() {
             // A batch replaces the previous batch, so it includes all accepted instances.
@@ -416,8 +416,8 @@ impl ExportedService {
             }
 
             if let &[(address, instance)] = part {
-                let refusal = (instance.clone(), error.to_string());
-                self.refused.insert(address.clone(), refusal);
+                let rejection = (instance.clone(), error.to_string());
+                self.rejected.insert(address.clone(), rejection);
             } else {
                 let (first_half, second_half) = part.split_at(part.len() / 2);
                 parts.extend([first_half, second_half]);
@@ -427,7 +427,7 @@ impl ExportedService {
     }
 
     /// Registers `batch` in place of the previous batch. Sets `is_outcome_unknown` unless Nacos has
-    /// clearly accepted or refused it.
+    /// clearly accepted or rejected it.
     async fn send(
         &mut self,
         task: &BridgeTask,
@@ -446,8 +446,8 @@ impl ExportedService {
             .await;
         self.is_outcome_unknown = match &sent {
             Ok(()) => false,
-            // Only an invalid parameter (400) or a failed handler (500) is a clear refusal.
-            Err(BridgeError::Refused { code, .. }) => !matches!(code, 400 | 500),
+            // Only an invalid parameter (400) or a failed handler (500) is a clear rejection.
+            Err(BridgeError::Rejected { code, .. }) => !matches!(code, 400 | 500),
             Err(_) => true,
         };
         sent?;

@@ -229,8 +229,8 @@ impl<'a> ExportPlacement<'a> {
             Replication::Missing(member) => {
                 signals.is_missing.store(true, Relaxed);
                 self.task.record_error(&format!(
-                    "the member {member} of Nacos lacks instances that Roster has registered at \
-                     {}; check the network between the members",
+                    "the member {member} of Nacos is missing instances that Roster has registered \
+                     at {}; check the network between the members",
                     self.url
                 ));
             }

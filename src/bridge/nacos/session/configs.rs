@@ -122,7 +122,9 @@ impl MigrationSession<'_> {
         if nacos_has_config || is_exported {
             match self.nacos.beta(key, self.wall_time()).await {
                 Ok(beta) => theirs = beta,
-                Err(BridgeError::Refused { message, .. }) if message.contains(BETA_QUERY_ERROR) => {
+                Err(BridgeError::Rejected { message, .. })
+                    if message.contains(BETA_QUERY_ERROR) =>
+                {
                     let why = "Nacos fails the query for betas, as a cluster with embedded \
                                storage does, so they are not copied";
                     let fault = BlockerKind::UncheckedGrayReleases.because(why);

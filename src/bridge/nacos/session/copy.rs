@@ -146,7 +146,7 @@ impl MigrationSession<'_> {
             self.nacos.ensure_not_restarted().await?;
         }
 
-        if let Some(why) = self.predict_refusal(&copy) {
+        if let Some(why) = self.predict_rejection(&copy) {
             return Ok(Some(report_uncopied(&key, &why)));
         }
         match self.mode {
@@ -158,8 +158,8 @@ impl MigrationSession<'_> {
         }
     }
 
-    /// Says why the registry would refuse the config or the instance in a copy, if it would.
-    fn predict_refusal(&self, copy: &ValueCopy) -> Option<String> {
+    /// Says why the registry would reject the config or the instance in a copy, if it would.
+    fn predict_rejection(&self, copy: &ValueCopy) -> Option<String> {
         let change = copy.change.as_ref()?;
         if !matches!(change, Proposal::Config(_) | Proposal::Instance(_)) {
             return None;

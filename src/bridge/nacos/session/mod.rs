@@ -264,7 +264,7 @@ impl<'a> MigrationSession<'a> {
         faults: &mut Vec<Difference>,
     ) -> Result<BTreeMap<ConfigKey, CompactString>, BridgeError> {
         match self.nacos.server.configs("*", faults).await {
-            Err(error @ (BridgeError::Denied(_) | BridgeError::Refused { code: 400, .. })) => {
+            Err(error @ (BridgeError::Denied(_) | BridgeError::Rejected { code: 400, .. })) => {
                 faults.push(BlockerKind::UncheckedData.because(format_args!(
                     "configs in namespaces that nobody created may be missing; log in as an admin \
                      of Nacos: {error}"

@@ -137,7 +137,7 @@ impl<'a> Cursor<'a> {
 
         result.map_err(|failure| {
             let error = failure.into_inner().unwrap_or_default();
-            let message = error.context().next().unwrap_or(&"this is no SQL");
+            let message = error.context().next().unwrap_or(&"this is not SQL");
             anyhow!("line {}: {message}", self.line)
         })
     }
@@ -153,16 +153,16 @@ fn ends_in_copy_from_stdin(tokens: Tokens<'_>) -> bool {
 }
 
 /// Fails so that no other rule is tried.
-fn refuse<T>(message: &'static str) -> Parsed<T> {
+fn reject<T>(message: &'static str) -> Parsed<T> {
     let mut error = ContextError::new();
     error.push(message);
     Err(ErrMode::Cut(error))
 }
 
 /// Fails at the end of the dump, which has come inside a comment or a string.
-fn refuse_at_end<T>(input: &mut &str, message: &'static str) -> Parsed<T> {
+fn reject_at_end<T>(input: &mut &str, message: &'static str) -> Parsed<T> {
     *input = &input[input.len()..];
-    refuse(message)
+    reject(message)
 }
 
 // The rules of MySQL.
@@ -196,7 +196,7 @@ fn versioned_comment<'a>(input: &mut &'a str) -> Parsed<&'a str> {
 fn mysql_comment_text<'a>(input: &mut &'a str) -> Parsed<&'a str> {
     match opt(terminated(take_until(0.., "*/"), "*/")).parse_next(input)? {
         Some(text) => Ok(text),
-        None => refuse_at_end(input, "the dump ends in a comment"),
+        None => reject_at_end(input, "the dump ends in a comment"),
     }
 }
 
@@ -233,7 +233,7 @@ fn nested_comment(input: &mut &str) -> Parsed<()> {
             Some("/*") => depth += 1,
             Some("*/") => depth -= 1,
             Some(_) => {}
-            None => return refuse("the dump ends in a comment"),
+            None => return reject("the dump ends in a comment"),
         }
     }
     Ok(())
@@ -245,7 +245,7 @@ fn escape_string(input: &mut &str) -> Parsed<String> {
 
     match opt(quoted_with_escapes('\'').verify_map(postgres::unescape)).parse_next(input)? {
         Some(text) => Ok(text),
-        None => refuse("this string has an invalid escape, or no closing quote"),
+        None => reject("this string has an invalid escape, or no closing quote"),
     }
 }
 
@@ -256,7 +256,7 @@ fn dollar_quoted<'a>(input: &mut &'a str) -> Parsed<&'a str> {
 
     match opt(terminated(take_until(0.., delimiter), delimiter)).parse_next(input)? {
         Some(text) => Ok(text),
-        None => refuse_at_end(input, "the dump ends in a string in dollar quotes"),
+        None => reject_at_end(input, "the dump ends in a string in dollar quotes"),
     }
 }
 
@@ -312,7 +312,7 @@ fn symbol<'a>(quotes: &'static [char]) -> impl Parser<&'a str, TokenKind<'a>, Fa
     move |input: &mut &'a str| {
         let symbol = any.parse_next(input)?;
         if quotes.contains(&symbol) {
-            return refuse("a quote in this line is never closed");
+            return reject("a quote in this line is never closed");
         }
         Ok(TokenKind::Symbol(symbol))
     }

@@ -13,7 +13,7 @@ use winnow::{
 use super::{DumpTables, Token, TokenKind, Tokens, first_word, is_semicolon, line_of};
 
 /// Fails, with the way to convert it, if a file has the custom or the tar format of `pg_dump`.
-pub(in crate::config) fn refuse_archive(bytes: &[u8]) -> Result<()> {
+pub(in crate::config) fn reject_archive(bytes: &[u8]) -> Result<()> {
     ensure!(
         !bytes.starts_with(b"PGDMP") && !bytes.starts_with(b"toc.dat\0"),
         "it has the custom or the tar format of pg_dump; convert it to SQL with `pg_restore \

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{SqlDialect, read, refuse_archive};
+use super::{SqlDialect, read, reject_archive};
 
 const DUMP: &str = r#"-- it's a comment; with a semicolon
 /*!40101 SET NAMES utf8mb4 */;
@@ -164,7 +164,7 @@ fn the_random_key_that_pg_dump_gives_psql_may_look_like_a_number() {
 }
 
 #[test]
-fn a_dump_of_postgresql_that_could_be_misread_is_refused() {
+fn a_dump_of_postgresql_that_could_be_misread_is_rejected() {
     let cut = &COPY[..COPY.find("\n\\.\n").expect("rows")];
     for (dump, why) in [
         (cut, "ends in the rows"),
@@ -180,7 +180,7 @@ fn a_dump_of_postgresql_that_could_be_misread_is_refused() {
         assert!(error.starts_with("line ") && error.contains(why), "{error}");
     }
 
-    let error = refuse_archive(b"PGDMP\x01\x0e").expect_err("the custom format");
+    let error = reject_archive(b"PGDMP\x01\x0e").expect_err("the custom format");
     assert!(error.to_string().contains("pg_restore"));
 }
 

@@ -72,7 +72,7 @@ async fn both_nodes_learn_why_they_do_not_match() {
         (credentials(1, "b", "s"), cluster),
         (credentials(2, "a", "s"), HandshakeError::OwnId(NodeId(2))),
     ] {
-        let told = HandshakeError::RefusedByPeer(expected.to_string());
+        let told = HandshakeError::RejectedByPeer(expected.to_string());
         assert_eq!(shake(&caller, &listener).await, [Err(told), Err(expected)]);
     }
     let without = credentials(2, "a", "");
@@ -83,12 +83,12 @@ async fn both_nodes_learn_why_they_do_not_match() {
 }
 
 #[tokio::test]
-async fn a_node_that_cannot_recognize_others_refuses_them() {
+async fn a_node_that_cannot_recognize_others_rejects_them() {
     let unprotected = NodeCredentials {
         unprotected: true,
         ..credentials(2, "a", "")
     };
-    let told = HandshakeError::RefusedByPeer(HandshakeError::Unprotected.to_string());
+    let told = HandshakeError::RejectedByPeer(HandshakeError::Unprotected.to_string());
     assert_eq!(
         shake(&credentials(1, "a", ""), &unprotected).await,
         [Err(told), Err(HandshakeError::Unprotected)]
@@ -102,16 +102,16 @@ async fn a_node_that_cannot_recognize_others_refuses_them() {
 }
 
 #[test]
-fn a_hello_of_another_version_or_without_an_incarnation_is_refused() {
+fn a_hello_of_another_version_or_without_an_incarnation_is_rejected() {
     let hello = credentials(1, "a", "s").hello().expect("random numbers");
     let hello = proto::Hello::decode(hello).expect("a hello");
-    let refusal = |hello: proto::Hello| {
+    let rejection = |hello: proto::Hello| {
         credentials(2, "a", "s")
             .check_hello(&hello.encode_to_vec().into())
             .map(|_| ())
     };
     assert_eq!(
-        refusal(proto::Hello {
+        rejection(proto::Hello {
             version: 1,
             cluster: "b".into(),
             ..hello.clone()
@@ -119,7 +119,7 @@ fn a_hello_of_another_version_or_without_an_incarnation_is_refused() {
         Err(HandshakeError::Version(1))
     );
     assert!(matches!(
-        refusal(proto::Hello {
+        rejection(proto::Hello {
             incarnation: None,
             ..hello
         }),
@@ -138,15 +138,15 @@ async fn a_caller_with_an_older_protocol_is_told_how_to_upgrade() {
         .await
         .expect("is sent");
 
-    let refusal = credentials(2, "a", "s").as_listener(socket).await.err();
-    assert_eq!(refusal, Some(HandshakeError::Version(6)));
+    let rejection = credentials(2, "a", "s").as_listener(socket).await.err();
+    assert_eq!(rejection, Some(HandshakeError::Version(6)));
 
-    let told = receive(&mut caller).await.expect_err("is refused");
+    let told = receive(&mut caller).await.expect_err("is rejected");
     assert!(told.to_string().contains("stop all nodes"), "{told}");
 }
 
 #[tokio::test]
-async fn the_refusal_by_a_listener_with_an_older_protocol_is_recognized() {
+async fn the_rejection_by_a_listener_with_an_older_protocol_is_recognized() {
     let why = format!(
         "the other node speaks version {PROTOCOL_VERSION} of the cluster protocol, and this node \
          speaks version 6"
@@ -157,8 +157,8 @@ async fn the_refusal_by_a_listener_with_an_older_protocol_is_recognized() {
         .expect("is sent");
 
     let caller = credentials(1, "a", "s");
-    let refusal = caller.as_caller(&caller.methods[0], socket).await.err();
-    assert_eq!(refusal, Some(HandshakeError::Version(6)));
+    let rejection = caller.as_caller(&caller.methods[0], socket).await.err();
+    assert_eq!(rejection, Some(HandshakeError::Version(6)));
 }
 
 /// The hellos of two nodes with the same secret, and the caller's proof for them.
@@ -253,7 +253,7 @@ fn a_proof_covers_the_boundary_between_the_hellos() {
 }
 
 #[tokio::test]
-async fn a_caller_refuses_a_listener_that_accepts_it_without_a_proof() {
+async fn a_caller_rejects_a_listener_that_accepts_it_without_a_proof() {
     let (mut one, mut two) = duplex(10_000);
     let impostor = async {
         receive_hello(&mut two).await.expect("a hello");
@@ -286,14 +286,14 @@ async fn a_caller_without_the_secret_gets_no_proof() {
     let listener = credentials(2, "a", "s");
     let (answer, welcomed) = tokio::join!(guesser, listener.as_listener(&mut two));
     assert!(
-        matches!(answer, Err(HandshakeError::RefusedByPeer(_))),
+        matches!(answer, Err(HandshakeError::RejectedByPeer(_))),
         "{answer:?}"
     );
     assert_eq!(welcomed.map(|_| ()), Err(HandshakeError::Secret));
 }
 
 #[tokio::test]
-async fn other_protocols_are_refused_at_once() {
+async fn other_protocols_are_rejected_at_once() {
     let illegible = HandshakeError::Illegible(MessageError::Range("the length of a handshake"));
     let others: [(&[u8], _); 5] = [
         (b"PRI * HTTP/2.0", illegible.clone()),
@@ -318,14 +318,14 @@ async fn other_protocols_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_refusal_is_one_line() {
+async fn a_rejection_is_one_line() {
     let (mut one, mut two) = duplex(10_000);
     send(&mut one, Step::Refusal("no\n2026 ERROR".into()))
         .await
         .expect("sent");
     assert_eq!(
         receive(&mut two).await,
-        Err(HandshakeError::RefusedByPeer("no 2026 ERROR".into()))
+        Err(HandshakeError::RejectedByPeer("no 2026 ERROR".into()))
     );
 }
 

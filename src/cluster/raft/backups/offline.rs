@@ -1,6 +1,6 @@
-//! `roster cluster restore` and `roster cluster recover`: both change the store of a stopped node.
+//! `roster backup restore` and `roster cluster recover`: both change the store of a stopped node.
 //!
-//! Each makes a *new* group with the stopped node as its only member. Nodes of the old group refuse
+//! Each makes a *new* group with the stopped node as its only member. Nodes of the old group reject
 //! members of the new one, so there are never two halves of one group.
 
 use std::{
@@ -68,7 +68,7 @@ pub enum OfflineError {
     /// The system gives no random numbers.
     #[error("cannot draw the id of a group: {0}")]
     Random(#[from] getrandom::Error),
-    /// Openraft refuses the new membership.
+    /// Openraft rejects the new membership.
     #[error("cannot make a group of one member: {0}")]
     Membership(String),
 }

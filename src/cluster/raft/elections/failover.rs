@@ -1,10 +1,11 @@
-//! Replaces a leader that does not serve a quorum, whether its process, its network, its disk or its
-//! machine is at fault. That needs nothing from the leader.
+//! Replaces a leader that does not serve a quorum, whether its process, its network, its disk or
+//! its machine is at fault. That needs nothing from the leader.
 //!
-//! A follower that has a reason for doubt probes the leader with strong reads, and asks the other
-//! voters for their opinion, which makes them probe too. A voter supports another one if it finds the
-//! leader at fault (`suspicion.rs`), and has no better log. Whoever has the support of a quorum acts
-//! as if the leader had transferred the leadership to it, so that the voters ignore the lease.
+//! A follower that has a reason for suspicion probes the leader with strong reads, and asks the
+//! other voters for their opinion, which makes them probe too. A voter supports another one if it
+//! finds the leader at fault (`suspicion.rs`), and has no better log. Whoever has the support of a
+//! quorum acts as if the leader had transferred the leadership to it, so that the voters ignore the
+//! lease.
 
 use std::{collections::BTreeSet, pin::pin, time::Duration};
 
@@ -26,7 +27,7 @@ use crate::raft::{
 };
 
 /// The pause after the first round of probes. It doubles up to the longest. So a killed leader is
-/// replaced within milliseconds, and a lasting doubt costs little.
+/// replaced within milliseconds, and a lasting suspicion costs little.
 const FIRST_PAUSE: Duration = Duration::from_millis(5);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 /// For so long a deposed leader gets no vote. The deposed leader may have the longest log, and may
@@ -49,7 +50,7 @@ pub(crate) struct LeaderMonitor(Mutex<MonitorState>);
 #[derive(Default)]
 struct MonitorState {
     /// When there was last a sign that the leader does not serve this node or another voter.
-    doubted_at: Option<Instant>,
+    suspected_at: Option<Instant>,
     /// The vote in the last heartbeat, and how long the leader had waited for its disk then.
     leader_sync_wait: Option<(Vote, Duration)>,
     /// When a heartbeat last said that a large transfer to this node was under way.
@@ -65,8 +66,8 @@ struct Inquiry {
     vote: Vote,
     suspicion: Suspicion,
     /// The rank of this node when its last round of probes began. The current rank would not work
-    /// while the leader still appends entries: each voter would find its own log longer than the log
-    /// in a request that was sent a moment ago, and so no voter would support another.
+    /// while the leader still appends entries: each voter would find its own log longer than the
+    /// log in a request that was sent a moment ago, and so no voter would support another.
     rank: CandidateRank,
     /// The voters that supported this node in their last answers.
     supporters: BTreeSet<u64>,
@@ -145,26 +146,26 @@ impl LeaderMonitor {
 
 impl Group {
     /// Makes this node probe its leader for the next seconds, because something was late.
-    pub(crate) fn doubt_leader(&self, running: &RunningRaft) {
-        running.monitor.0.lock().doubted_at = Some(Instant::now());
+    pub(crate) fn suspect_leader(&self, running: &RunningRaft) {
+        running.monitor.0.lock().suspected_at = Some(Instant::now());
         self.peers.connection_failed.notify_one();
     }
 
-    /// Waits for a `request` to the leader, and begins to doubt that leader if it is late.
-    pub(crate) async fn doubt_leader_if_late<T>(&self, request: impl Future<Output = T>) -> T {
+    /// Waits for a `request` to the leader, and begins to suspect that leader if it is late.
+    pub(crate) async fn suspect_leader_if_late<T>(&self, request: impl Future<Output = T>) -> T {
         let mut request = pin!(request);
         if let Ok(result) = timeout(LATE, &mut request).await {
             return result;
         }
 
         if let Ok(running) = self.running() {
-            self.doubt_leader(&running);
+            self.suspect_leader(&running);
         }
         request.await
     }
 
-    /// Records that the leader of `vote` has sent entries or a heartbeat, and how long it had waited
-    /// for its disk.
+    /// Records that the leader of `vote` has sent entries or a heartbeat, and how long it had
+    /// waited for its disk.
     pub(crate) fn record_append(&self, running: &RunningRaft, vote: Vote, sync_wait: Duration) {
         let previous = running.last_append_at.lock().replace(Instant::now());
         let previous_wait = running
@@ -177,12 +178,12 @@ impl Group {
         let is_same_leader = previous_wait.is_some_and(|(previous, _)| previous == vote);
         let is_late = previous.is_some_and(|at| at.elapsed() >= self.settings.heartbeat + LATE);
         if (is_same_leader && is_late) || sync_wait >= PROBE_TIMEOUT {
-            self.doubt_leader(running);
+            self.suspect_leader(running);
         }
     }
 
-    /// Probes the leader after each failed connection and each doubt, and starts an election if a
-    /// quorum finds it at fault. Never returns.
+    /// Probes the leader after each failed connection and each suspicion, and starts an election if
+    /// a quorum finds it at fault. Never returns.
     pub(crate) async fn replace_failed_leaders(&self, running: &RunningRaft) {
         loop {
             self.peers.connection_failed.notified().await;
@@ -197,7 +198,7 @@ impl Group {
                     rank: running.candidate_rank(),
                     supporters: BTreeSet::new(),
                 });
-                Box::pin(self.probe_while_in_doubt(running, vote, &member.address)).await;
+                Box::pin(self.probe_while_suspected(running, vote, &member.address)).await;
                 running.monitor.0.lock().inquiry = None;
             }
 
@@ -207,9 +208,9 @@ impl Group {
     }
 
     /// Sends rounds of probes until the leader of `vote` at `address` is replaced, or nobody has
-    /// doubted it for a while. A round does not wait for the previous one, so that a slow answer
+    /// suspected it for a while. A round does not wait for the previous one, so that a slow answer
     /// counts for all the time that it takes.
-    async fn probe_while_in_doubt(&self, running: &RunningRaft, vote: Vote, address: &str) {
+    async fn probe_while_suspected(&self, running: &RunningRaft, vote: Vote, address: &str) {
         let mut probes = FuturesUnordered::new();
         let mut pause = FIRST_PAUSE;
         let mut next_round = Instant::now();
@@ -325,7 +326,8 @@ impl RunningRaft {
     pub(crate) fn supports(&self, vote: Vote, candidate: CandidateRank) -> bool {
         let own_vote = self.metrics().vote;
         if own_vote != vote {
-            // A voter that does not know that leader cannot probe it, and so is no candidate itself.
+            // A voter that does not know that leader cannot probe it, and so is no candidate
+            // itself.
             let has_better_log = self.candidate_rank().last > candidate.last;
             return !self.is_led() && !has_better_log && !self.is_stalled();
         }
@@ -359,9 +361,9 @@ impl RunningRaft {
             return true;
         };
         if !last_result.is_timely() {
-            state.doubted_at = Some(now);
+            state.suspected_at = Some(now);
         }
-        state.doubted_at.is_some_and(|at| now - at < WINDOW)
+        state.suspected_at.is_some_and(|at| now - at < WINDOW)
     }
 
     /// The fault of the leader, if this node has the support of a quorum and may campaign now.

@@ -66,7 +66,7 @@ pub(super) struct SyncWaits {
     pub(super) own: Duration,
 }
 
-/// The recent probes of a follower that has a reason to doubt its leader.
+/// The recent probes of a follower that has a reason to suspect its leader.
 #[derive(Debug)]
 pub(super) struct Suspicion {
     /// The member id of the leader.

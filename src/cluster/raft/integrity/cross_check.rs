@@ -25,7 +25,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 impl RunningRaft {
     /// Checks whether a request of the leader with this `vote` reveals that the local data has
     /// diverged or was rolled back. If so, tells Raft to stop and returns false. A request of an
-    /// outdated leader passes, because Raft refuses it.
+    /// outdated leader passes, because Raft rejects it.
     ///
     /// `entries` are ids from the leader's log. `acknowledged` is the highest index that, according
     /// to the leader, this node has acknowledged.
@@ -40,7 +40,7 @@ impl RunningRaft {
         let applied = self.shared.last_stored();
         let log = self.log.meta();
         if log.vote.is_some_and(|own| own > vote) {
-            // A former leader knows nothing of today's log. Raft refuses its request.
+            // A former leader knows nothing of today's log. Raft rejects its request.
             return true;
         }
 
@@ -183,7 +183,7 @@ impl Group {
         if differing != previous
             && let Err(error) = quarantine::mark_states_differ(&self.bootstrap.dir, &differing)
         {
-            tracing::error!(%error, "cannot store whose data differs from that of this node");
+            tracing::error!(%error, "cannot store whose data differs from this node's");
         }
     }
 

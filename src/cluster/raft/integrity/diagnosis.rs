@@ -146,7 +146,7 @@ impl Diagnosis {
 
         if *facts != before {
             let reply = self.runtime.handle(Input::Raft(facts.clone()));
-            debug_assert!(reply.is_ok(), "the node never refuses `Input::Raft`");
+            debug_assert!(reply.is_ok(), "the node never rejects `Input::Raft`");
         }
     }
 }

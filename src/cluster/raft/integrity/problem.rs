@@ -1,4 +1,4 @@
-//! What can be wrong with a member, and what its operator can do. The log, refusals, metrics and
+//! What can be wrong with a member, and what its operator can do. The log, rejections, metrics and
 //! `roster doctor` all use this.
 
 use std::{fmt, path::PathBuf};

@@ -128,7 +128,7 @@ impl Group {
     }
 
     /// After the store has failed: keeps applying committed entries in memory, without voting. If
-    /// the release of the source is incompatible, refuses persistent data with the `failure` of the
+    /// the release of the source is incompatible, rejects persistent data with the `failure` of the
     /// store. Returns when the group removes this node.
     pub(crate) async fn run_read_replica(&self, failure: &RaftFailure) {
         // The file with the identity may be damaged too.
@@ -315,7 +315,7 @@ impl Group {
     }
 
     /// Fetches what a member has applied beyond this node. That member may lack later entries, so
-    /// this ends no doubt about the data.
+    /// this does not verify the data.
     async fn copy_from(
         &self,
         identity: MemberIdentity,
@@ -396,7 +396,7 @@ impl Group {
         }
     }
 
-    /// Ends the doubts about the data of this node, which has caught up as a read replica.
+    /// Trusts the data of this node again, because it has caught up as a read replica.
     ///
     /// Without Raft, the replica takes over its checks. Its source compares the states with each
     /// fetch, and a group with a leader has a quorum and yields to no other.
@@ -439,7 +439,7 @@ impl Group {
             let source = Self::send_status_request(&self.clients, &upstream.address, request).await;
             let source = source.map_err(|error| Status::unavailable(error.to_string()))?;
             if source.comparison == Comparison::Different {
-                return Err(Status::aborted("the data differs from that of the source"));
+                return Err(Status::aborted("the data differs from the source's"));
             }
         }
         self.download(upstream, shared.clone()).await?;
@@ -525,7 +525,7 @@ impl RunningRaft {
 }
 
 /// The status `DataLoss` for data of a source that this node cannot decode. It makes a read
-/// replica refuse persistent data.
+/// replica reject persistent data.
 fn unreadable(error: impl std::fmt::Display) -> Status {
     Status::data_loss(error.to_string())
 }

@@ -115,7 +115,7 @@ impl Group {
         self.diagnosis.set_data(DataState::Current);
     }
 
-    /// Waits until this node answers from its persistent data, or refuses it for a reason that
+    /// Waits until this node answers from its persistent data, or rejects it for a reason that
     /// waiting does not end.
     pub(crate) async fn wait_for_recovery(&self) {
         self.runtime

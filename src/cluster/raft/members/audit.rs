@@ -29,7 +29,7 @@ impl Group {
         match self.commit(&record.into(), deadline).await {
             Ok(_) => Ok(()),
             Err(error) => Err(MemberChangeError::Unknown(format!(
-                "the members were changed, but the audit trail may lack that: {error}"
+                "the members were changed, but the audit trail may not show it: {error}"
             ))),
         }
     }

@@ -156,10 +156,10 @@ pub(crate) enum StatusError {
 
 /// Why a node does not take the identity that a member assigns to it.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum IdentityRefusal {
+pub(crate) enum IdentityRejection {
     #[error("another node is at this address now")]
     OtherNode,
-    #[error("this node is another member already")]
+    #[error("this node is already another member")]
     OtherMember,
     #[error("this node was removed; it needs a new data directory to join again")]
     Removed,
@@ -498,24 +498,24 @@ impl Group {
     }
 
     /// Stores the identity that a member of the group assigns to this new node. Returns the reason
-    /// for refusing if `disk_id` is not this node's, or if the node is starting, broken, removed,
+    /// for rejecting if `disk_id` is not this node's, or if the node is starting, broken, removed,
     /// or has data as another member. An error of the disk is only logged, because the sender
     /// repeats the request.
     pub(crate) async fn accept_identity(
         &self,
         disk_id: NodeId,
         identity: MemberIdentity,
-    ) -> Result<(), IdentityRefusal> {
+    ) -> Result<(), IdentityRejection> {
         if disk_id != self.disk_id {
-            return Err(IdentityRefusal::OtherNode);
+            return Err(IdentityRejection::OtherNode);
         }
 
         match self.running() {
             Ok(running) if running.identity == identity => return Ok(()),
-            Ok(running) if running.has_data() => return Err(IdentityRefusal::OtherMember),
+            Ok(running) if running.has_data() => return Err(IdentityRejection::OtherMember),
             Ok(_) | Err(NotRunning::Joining(_) | NotRunning::ChangingIdentity) => {}
-            Err(NotRunning::Removed) => return Err(IdentityRefusal::Removed),
-            Err(cause) => return Err(IdentityRefusal::NotRunning(cause)),
+            Err(NotRunning::Removed) => return Err(IdentityRejection::Removed),
+            Err(cause) => return Err(IdentityRejection::NotRunning(cause)),
         }
 
         // The caller may give up while the disk works. Then the identity would be stored, and raft
@@ -525,7 +525,7 @@ impl Group {
     }
 
     /// Writes this node's identity to disk and, if it has changed, makes Raft start anew with it.
-    /// Refuses if the node has data as another member. Refusals and errors are only logged.
+    /// Rejects if the node has data as another member. Rejections and errors are only logged.
     async fn store_identity(&self, identity: MemberIdentity) {
         let _storing = self.storing_identity.lock().await;
         if let Ok(running) = self.running()

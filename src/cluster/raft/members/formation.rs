@@ -274,7 +274,7 @@ impl<'a> EmptyNode<'a> {
                 Err(WaitReason::SeveralGroups(first, second))
             }
             (Some(&(only, _)), None) => Ok(Some(only)),
-            // A stopped seed refuses the request to join, and says why.
+            // A stopped seed rejects the request to join, and says why.
             (None, _) => Ok(groups
                 .values()
                 .map(|(address, _)| *address)

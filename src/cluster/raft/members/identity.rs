@@ -66,9 +66,9 @@ pub enum MemberIdentityError {
         /// The file.
         path: PathBuf,
     },
-    /// `roster cluster restore` was interrupted. Without this error the node would start empty.
+    /// `roster backup restore` was interrupted. Without this error the node would start empty.
     #[error(
-        "`roster cluster restore` or `recover` was interrupted here, and has left {beside}; run \
+        "`roster backup restore` or `recover` was interrupted here, and has left {beside}; run \
          the command again"
     )]
     Restoring {

@@ -154,8 +154,9 @@ impl Group {
         }
 
         let lock = timeout(BUSY_TIMEOUT, self.changing_members.clone().lock_owned()).await;
-        let lock = lock
-            .map_err(|_| MemberChangeError::unavailable("the members are being changed already"))?;
+        let lock = lock.map_err(|_| {
+            MemberChangeError::unavailable("a membership change is already in progress")
+        })?;
 
         // A task of its own finishes the change even if the caller stops waiting. A joining node
         // stops waiting as soon as it gets its identity.
@@ -182,7 +183,7 @@ impl Group {
                 Err(error) if has_changed && matches!(change, Change::Join(_)) => {
                     return Err(MemberChangeError::Unknown(error.to_string()));
                 }
-                Err(error) => return Err(group.confirm_refusal(error).await),
+                Err(error) => return Err(group.confirm_rejection(error).await),
             };
 
             match (request, &change) {
@@ -208,7 +209,7 @@ impl Group {
     /// Turns `Conflict` and `NoMember` into `Unavailable`, unless a quorum confirms that this node
     /// is up to date. A leader that is cut off may not know that it was replaced, and its list of
     /// members may then lack a node that the new leader has added.
-    async fn confirm_refusal(&self, error: MemberChangeError) -> MemberChangeError {
+    async fn confirm_rejection(&self, error: MemberChangeError) -> MemberChangeError {
         let is_final = matches!(
             error,
             MemberChangeError::Conflict(_) | MemberChangeError::NoMember(_)
@@ -919,8 +920,8 @@ impl MemberChangeError {
     }
 
     /// Classifies why openraft did not commit a log entry for a change of the members: the caller
-    /// should ask the leader again (`NotLeader`), nothing changed (`Unavailable`), or the change may
-    /// still be made (`Unknown`).
+    /// should ask the leader again (`NotLeader`), nothing changed (`Unavailable`), or the change
+    /// may still be made (`Unknown`).
     fn of_write(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
         match error {
             RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader {

@@ -1,9 +1,9 @@
 //! Sends the proposals of this node to the leader, in batches.
 //!
 //! A proposal that arrives while a request is under way waits for the next one (group commit).
-//! Under load the outbox then lingers, so that the callers that were just answered can join. The leader
-//! puts the proposals of other members into its own outbox, so that one round of replication serves
-//! the callers of all nodes.
+//! Under load the outbox then lingers, so that the callers that were just answered can join. The
+//! leader puts the proposals of other members into its own outbox, so that one round of replication
+//! serves the callers of all nodes.
 //!
 //! Promises:
 //!
@@ -189,7 +189,8 @@ impl OutboxState {
     /// Whether enough waits for a request of its own, at a node in this `state`.
     ///
     /// At the leader, large proposals count too: one round for each of them would delay the small
-    /// ones of all members. Other nodes send them one after the other, because their link may be narrow.
+    /// ones of all members. Other nodes send them one after the other, because their link may be
+    /// narrow.
     fn has_worthwhile_batch(&self, state: ServerState) -> bool {
         let sizes = self.waiting.iter().map(|proposal| proposal.command.len());
         self.waiting.len() >= WORTHWHILE_BATCH
@@ -225,7 +226,7 @@ impl Drop for InFlightGuard {
 
 impl Group {
     /// Queues a command for the next batch to the leader, and waits for the result, without
-    /// retrying. Returns `Busy` if the queue is full. At the deadline it returns `Refused` if the
+    /// retrying. Returns `Busy` if the queue is full. At the deadline it returns `Rejected` if the
     /// command was never sent, and otherwise `Unknown`.
     pub(crate) async fn attempt(&self, command: &Bytes, deadline: Instant) -> Attempt {
         let receipt = self.outbox.enqueue(command.clone(), deadline);
@@ -233,7 +234,8 @@ impl Group {
         self.wait_for_result(receipt, deadline).await
     }
 
-    /// Waits for the result of a queued proposal. If it was not queued, that refusal is the result.
+    /// Waits for the result of a queued proposal. If it was not queued, that rejection is the
+    /// result.
     async fn wait_for_result(
         &self,
         receipt: Result<Receipt, Attempt>,
@@ -241,7 +243,7 @@ impl Group {
     ) -> Attempt {
         let Receipt { number, answer } = match receipt {
             Ok(receipt) => receipt,
-            Err(refusal) => return refusal,
+            Err(rejection) => return rejection,
         };
 
         match timeout_at(deadline, answer).await {
@@ -253,7 +255,7 @@ impl Group {
                 // Only a proposal that never left the queue is certain not to be applied.
                 if self.withdraw(number) {
                     let why = "earlier changes took so long that this one was not sent in time";
-                    Attempt::Refused(why.into())
+                    Attempt::Rejected(why.into())
                 } else {
                     Attempt::Unknown("the leader did not answer in time".into())
                 }
@@ -379,7 +381,7 @@ impl Group {
             if let Some(running) = self.running_as(route) {
                 return self.propose_as_leader(&running, commands, time_limit).await;
             }
-            self.doubt_leader_if_late(self.forward_to_leader(route, commands, time_limit))
+            self.suspect_leader_if_late(self.forward_to_leader(route, commands, time_limit))
                 .await
         };
 
@@ -405,7 +407,7 @@ impl Group {
         let mut client = self
             .clients
             .get(&route.address)
-            .map_err(|status| Attempt::Refused(status.message().to_owned()))?;
+            .map_err(|status| Attempt::Rejected(status.message().to_owned()))?;
 
         let count = commands.len();
         let target = Some(route.identity.encode());
@@ -452,7 +454,7 @@ impl Group {
     }
 
     /// As the leader: proposes the commands that another node has forwarded, and returns one result
-    /// for each, in the same order. Refuses the commands that this release cannot decode, because
+    /// for each, in the same order. Rejects the commands that this release cannot decode, because
     /// such a log entry would stop Raft on this node.
     pub(crate) async fn propose_forwarded(
         &self,
@@ -460,7 +462,8 @@ impl Group {
         commands: Vec<Bytes>,
         time_limit: Duration,
     ) -> Vec<Attempt> {
-        // The outbox would pass them on, and two members that name each other would do so in a circle.
+        // The outbox would pass them on, and two members that name each other would do so in a
+        // circle.
         let route = self.route().ok().flatten();
         if route
             .as_ref()
@@ -477,7 +480,7 @@ impl Group {
         for command in commands {
             receipts.push(match decode_command(&command) {
                 Ok(_) => self.outbox.enqueue(command, deadline),
-                Err(error) => Err(Attempt::Refused(error.to_string())),
+                Err(error) => Err(Attempt::Rejected(error.to_string())),
             });
         }
         self.send_batch();
@@ -574,7 +577,7 @@ fn encode_result(attempt: Attempt) -> proto::ProposeResult {
         }
         Attempt::NotLeader(leader) => ProposeResult::NotLeader(proto::NotLeader { leader }),
         Attempt::Unknown(why) => ProposeResult::Unknown(why),
-        Attempt::Refused(why) => ProposeResult::Refused(why),
+        Attempt::Rejected(why) => ProposeResult::Refused(why),
         Attempt::Busy => ProposeResult::Busy(proto::Busy {}),
     };
     proto::ProposeResult {
@@ -596,7 +599,7 @@ fn decode_answer(answer: proto::ProposeAnswer, count: usize) -> Result<Vec<Attem
             Err(_) => unreadable(),
         },
         Some(ProposeResult::NotLeader(other)) => Attempt::NotLeader(other.leader),
-        Some(ProposeResult::Refused(why)) => Attempt::Refused(why),
+        Some(ProposeResult::Refused(why)) => Attempt::Rejected(why),
         Some(ProposeResult::Busy(_)) => Attempt::Busy,
         Some(ProposeResult::Unknown(why)) => Attempt::Unknown(why),
         None => unreadable(),
@@ -717,7 +720,7 @@ mod tests {
             Attempt::Committed(Outcome::Done, 7),
             Attempt::NotLeader(Some(2)),
             Attempt::Unknown("why".into()),
-            Attempt::Refused("why".into()),
+            Attempt::Rejected("why".into()),
             Attempt::Busy,
         ];
         assert_eq!(

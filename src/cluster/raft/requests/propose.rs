@@ -53,7 +53,7 @@ const BACKLOG_TIMEOUT: Duration = Duration::from_secs(25);
 /// For so many bytes, a proposal may take one more millisecond. The largest config gets 21 s,
 /// within the default `http_timeout`.
 const BYTES_PER_MILLISECOND: u64 = 50;
-/// Why a node refuses a request while it lacks committed changes.
+/// Why a node rejects a request while it lacks committed changes.
 const BEHIND: &str = "this node has not caught up yet";
 /// Why the outcome of a committed proposal can be unknown.
 const LATE: &str = "the change was committed so late that the group no longer knows whether it \
@@ -70,7 +70,7 @@ pub(crate) enum Attempt {
     /// The proposal may have been written to a log.
     Unknown(String),
     /// Nothing was proposed.
-    Refused(String),
+    Rejected(String),
     /// Nothing was proposed, because too many proposals are under way.
     Busy,
 }
@@ -89,8 +89,8 @@ impl ReadIndex {
     /// applied.
     pub(crate) fn check(&self) -> Result<(), Attempt> {
         if self.shared.contradicts(self.leader_applied) {
-            return Err(Attempt::Refused(
-                "the data of this node differs from that of the leader".into(),
+            return Err(Attempt::Rejected(
+                "this node's data differs from the leader's".into(),
             ));
         }
         Ok(())
@@ -99,7 +99,7 @@ impl ReadIndex {
 
 impl From<NotRunning> for Attempt {
     fn from(cause: NotRunning) -> Self {
-        Self::Refused(cause.to_string())
+        Self::Rejected(cause.to_string())
     }
 }
 
@@ -108,7 +108,7 @@ impl fmt::Display for Attempt {
         match self {
             Attempt::Committed(..) => out.write_str("committed"),
             Attempt::NotLeader(_) => out.write_str("there is no leader that a majority follows"),
-            Attempt::Unknown(why) | Attempt::Refused(why) => out.write_str(why),
+            Attempt::Unknown(why) | Attempt::Rejected(why) => out.write_str(why),
             Attempt::Busy => out.write_str("too many changes are under way"),
         }
     }
@@ -247,7 +247,7 @@ impl Group {
                     if timeout_at(deadline, applied).await.is_ok() {
                         return read.check();
                     }
-                    Attempt::Refused(BEHIND.into())
+                    Attempt::Rejected(BEHIND.into())
                 }
                 Ok(Some(Err(failed))) => failed,
                 // The async runtime is stopping, or no leader has answered by the deadline.
@@ -390,7 +390,7 @@ impl Group {
                 not_applied => not_applied.to_string(),
             };
 
-            // After one attempt with an unknown outcome, no later refusal proves that nothing
+            // After one attempt with an unknown outcome, no later rejection proves that nothing
             // has changed.
             if self.is_leaderless_for_good() || Instant::now() + pause >= deadline {
                 return Err(match why_unknown {
@@ -441,7 +441,7 @@ impl Group {
             return Err(Attempt::NotLeader(None));
         };
         let Some(shared) = self.applied() else {
-            return Err(Attempt::Refused(BEHIND.into()));
+            return Err(Attempt::Rejected(BEHIND.into()));
         };
 
         let (index, leader_applied) = self.read_index_over(&route).await?;
@@ -462,7 +462,7 @@ impl Group {
             if let Some(running) = self.running_as(route) {
                 return running.read_index().await;
             }
-            self.doubt_leader_if_late(self.request_read_index(route))
+            self.suspect_leader_if_late(self.request_read_index(route))
                 .await
         };
         // A leader that was replaced may never answer.
@@ -494,9 +494,13 @@ impl Group {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => {
                 self.peers.connection_failed.notify_one();
-                return Err(Attempt::Refused(status.message().into()));
+                return Err(Attempt::Rejected(status.message().into()));
             }
-            Err(_) => return Err(Attempt::Refused("the leader did not answer in time".into())),
+            Err(_) => {
+                return Err(Attempt::Rejected(
+                    "the leader did not answer in time".into(),
+                ));
+            }
         };
 
         match answer.result {
@@ -505,8 +509,8 @@ impl Group {
                 Ok((index, applied.unwrap_or_default()))
             }
             Some(Answer::NotLeader(other)) => Err(Attempt::NotLeader(other.leader)),
-            Some(Answer::Failed(why)) => Err(Attempt::Refused(why)),
-            None => Err(Attempt::Refused(
+            Some(Answer::Failed(why)) => Err(Attempt::Rejected(why)),
+            None => Err(Attempt::Rejected(
                 "the leader's answer cannot be decoded".into(),
             )),
         }
@@ -529,7 +533,7 @@ impl RunningRaft {
             Ok(Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(to)))) => {
                 Err(Attempt::NotLeader(to.leader_id))
             }
-            Ok(Err(error)) => Err(Attempt::Refused(error.to_string())),
+            Ok(Err(error)) => Err(Attempt::Rejected(error.to_string())),
             Err(_) => Err(Attempt::NotLeader(None)),
         }
     }

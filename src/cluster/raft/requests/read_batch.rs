@@ -8,22 +8,22 @@ use tokio::sync::{Semaphore, watch};
 /// Makes one request at a time. A caller never gets the result of a request that began before its
 /// call, because that result may lack a write that the caller has seen acknowledged.
 pub(crate) struct ReadBatcher<T> {
-    /// The result of the request that waits for its turn.
+    /// The result of the request that waits for its permit.
     next: Mutex<Option<watch::Receiver<Option<T>>>>,
-    turn: Semaphore,
+    permit: Semaphore,
 }
 
 impl<T: Clone + Send + Sync + 'static> ReadBatcher<T> {
     pub(crate) fn new() -> Arc<Self> {
         Arc::new(Self {
             next: Mutex::new(None),
-            turn: Semaphore::new(1),
+            permit: Semaphore::new(1),
         })
     }
 
-    /// Joins the request that waits for its turn, or else queues `request`, and returns the result.
-    /// So `request` may never run, but the result is always from a request that began after this
-    /// call. None if the async runtime stops.
+    /// Joins the request that waits for its permit, or else queues `request`, and returns the
+    /// result. So `request` may never run, but the result is always from a request that began after
+    /// this call. None if the async runtime stops.
     pub(crate) async fn share(
         self: &Arc<Self>,
         request: impl Future<Output = T> + Send + 'static,
@@ -33,7 +33,7 @@ impl<T: Clone + Send + Sync + 'static> ReadBatcher<T> {
             let (sender, receiver) = watch::channel(None);
             // A task of its own, because the first caller may give up before the others.
             tokio::spawn(async move {
-                let _turn = batcher.turn.acquire().await;
+                let _permit = batcher.permit.acquire().await;
                 batcher.next.lock().take();
                 sender.send_replace(Some(request.await));
             });

@@ -88,8 +88,8 @@ impl AppliedState {
                 let kind = command.change.kind();
                 let mut applied = self.state.apply(&id, *command);
                 let index = entry.log_id.index;
-                let refused = matches!(applied.outcome, Outcome::Refused(_) | Outcome::Late);
-                tracing::debug!(%id, kind, index, refused, "applied a proposal");
+                let rejected = matches!(applied.outcome, Outcome::Rejected(_) | Outcome::Late);
+                tracing::debug!(%id, kind, index, rejected, "applied a proposal");
 
                 effects.changes.append(&mut applied.changes);
                 effects.pairs.append(&mut applied.pairs);
@@ -120,7 +120,8 @@ impl AppliedState {
 pub(crate) enum EntrySource {
     /// This node's store, in which they are durable.
     Store,
-    /// Another member, from which a read replica has fetched them. The store may deliver them later.
+    /// Another member, from which a read replica has fetched them. The store may deliver them
+    /// later.
     Member,
 }
 
@@ -307,10 +308,10 @@ impl SharedAppliedState {
         (effects.pairs, meta, effects.answers)
     }
 
-    /// Replaces the whole state by one that another member has sent, unless readers see a later state
-    /// of the same history. This may take seconds, so it runs on another thread, and goes on if the
-    /// caller stops waiting. `show` gets the differences from the old state, and must return once
-    /// the registry shows them. Fails if that thread panics.
+    /// Replaces the whole state by one that another member has sent, unless readers see a later
+    /// state of the same history. This may take seconds, so it runs on another thread, and goes on
+    /// if the caller stops waiting. `show` gets the differences from the old state, and must return
+    /// once the registry shows them. Fails if that thread panics.
     pub(crate) async fn replace(
         self: Arc<Self>,
         source: EntrySource,

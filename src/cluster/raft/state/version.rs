@@ -75,7 +75,7 @@ fn load(dir: &Path) -> Result<ClusterVersion, VersionFileError> {
         .ok_or_else(|| failed(io::Error::other(format!("it is damaged. {DAMAGE_ADVICE}"))))
 }
 
-/// Writes the cluster version to the file `version` in `dir`, so that older releases refuse this
+/// Writes the cluster version to the file `version` in `dir`, so that older releases reject this
 /// data. Never lowers it. Returns whether the file has changed, which is durable by then.
 pub(crate) fn note_version(dir: &Path, version: ClusterVersion) -> Result<bool, VersionFileError> {
     if load(dir)? >= version {
@@ -119,7 +119,7 @@ impl Group {
             if is_upgrade && is_newly_noted {
                 tracing::info!(
                     version = version.0,
-                    "the cluster version was raised; older releases cannot join any more"
+                    "the cluster version was raised; older releases can no longer join"
                 );
             }
         }

@@ -405,8 +405,8 @@ impl Disk for Database {
     fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()> {
         let queue = self.flusher.queue();
         Box::pin(async move {
-            if let Err(refused) = queue.send(done).await {
-                refused.0(Err(StoreError::no_flusher()));
+            if let Err(rejected) = queue.send(done).await {
+                rejected.0(Err(StoreError::no_flusher()));
             }
         })
     }

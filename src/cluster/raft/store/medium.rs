@@ -87,7 +87,7 @@ impl Medium for OnDisk {
             Err(error) => tracing::error!(
                 %error,
                 "cannot encrypt the store with the new key; keep the old key in the key file, \
-                 make room for a copy of the store, and restart the node"
+                 free enough disk space for a copy of the store, and restart the node"
             ),
         }
         self.open_without_rewrite()

@@ -220,7 +220,7 @@ impl<T: Read> FrameReader<T> {
         Ok(byte[0])
     }
 
-    /// Reads one message or block, which follows its length as a varint. Refuses an implausible
+    /// Reads one message or block, which follows its length as a varint. Rejects an implausible
     /// length before allocating.
     fn frame(&mut self) -> Result<Vec<u8>, FrameError> {
         let mut length = 0u64;

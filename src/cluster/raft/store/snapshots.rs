@@ -235,10 +235,10 @@ impl Snapshots {
         meta: SnapshotMeta,
     ) -> io::Result<(SnapshotMeta, SnapshotData)> {
         let snapshots = self.clone();
-        let turn = self.inner.writing.clone().lock_owned().await;
+        let permit = self.inner.writing.clone().lock_owned().await;
         let written = off_thread(move || {
             // Keep the lock until the file is written, even if the caller is gone.
-            let _turn = turn;
+            let _permit = permit;
             snapshots.write_blocking(&state, &meta)
         });
         Ok(written.await??)

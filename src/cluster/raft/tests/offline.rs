@@ -91,10 +91,10 @@ fn a_restore_can_be_repeated_after_an_interruption() {
             break;
         }
         assert!(!data.join("raft").exists(), "after {waits} waits");
-        let refused = file.check_finished().expect_err("no node starts here");
+        let rejected = file.check_finished().expect_err("no node starts here");
         assert!(
-            matches!(refused, MemberIdentityError::Restoring { .. }),
-            "{refused}"
+            matches!(rejected, MemberIdentityError::Restoring { .. }),
+            "{rejected}"
         );
         // Work on a copy, because threads of the interrupted store may still write to the
         // directory.
@@ -125,7 +125,7 @@ fn a_restore_that_fails_leaves_the_directory_empty() {
         usize::MAX,
     )
     .expect("ends")
-    .expect_err("is refused");
+    .expect_err("is rejected");
     IdentityFile::new(&data.join("raft"))
         .check_finished()
         .expect("a node may start");
@@ -150,10 +150,10 @@ fn an_interrupted_recovery_blocks_the_start_until_it_is_repeated() {
             assert!(waits > 1, "it was interrupted several times");
             break;
         }
-        let refused = file.check_finished().expect_err("no node starts here");
+        let rejected = file.check_finished().expect_err("no node starts here");
         assert!(
-            matches!(refused, MemberIdentityError::Recovering { .. }),
-            "after {waits} waits: {refused}"
+            matches!(rejected, MemberIdentityError::Recovering { .. }),
+            "after {waits} waits: {rejected}"
         );
         finished(recover(&data, ADDRESS, &KeyRing::default(), false));
         file.check_finished().expect("a node may start");
@@ -163,7 +163,7 @@ fn an_interrupted_recovery_blocks_the_start_until_it_is_repeated() {
 }
 
 #[test]
-fn a_backup_with_a_newer_cluster_version_is_refused() {
+fn a_backup_with_a_newer_cluster_version_is_rejected() {
     let (dir, mut state) = (tempfile::tempdir().expect("a directory"), State::default());
     let newer = ClusterVersion(ClusterVersion::NEWEST.0 + 1);
     for (number, version) in [(1, newer), (2, ClusterVersion::FIRST)] {
@@ -178,7 +178,7 @@ fn a_backup_with_a_newer_cluster_version_is_refused() {
     }
     assert_eq!(state.version(), newer, "it only grows");
     let data = dir.path().join("data");
-    let refused = interrupted(
+    let rejected = interrupted(
         restore(
             &backup(dir.path(), &state),
             &data,
@@ -188,6 +188,6 @@ fn a_backup_with_a_newer_cluster_version_is_refused() {
         usize::MAX,
     )
     .expect("ends");
-    assert!(refused.is_err_and(|error| error.to_string().contains("Use a newer release")));
+    assert!(rejected.is_err_and(|error| error.to_string().contains("Use a newer release")));
     assert!(!data.join("raft").exists());
 }

@@ -4,7 +4,7 @@
 //! fails when its connection carries no bytes any more (`peer/mod.rs`). Entries and snapshots have
 //! their own connections, so heartbeats and votes do not wait behind them.
 //!
-//! A new member does not know yet that it is one. It refuses the first request, and then gets its
+//! A new member does not know yet that it is one. It rejects the first request, and then gets its
 //! identity from the node that called it.
 
 use std::{
@@ -114,7 +114,7 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             progress: self.progress.entry(target).or_default().clone(),
             bulk: None,
             stream: None,
-            refused: String::new(),
+            rejected: String::new(),
         }
     }
 }
@@ -132,13 +132,13 @@ pub(crate) struct MemberConnection {
     bulk: Option<MemberClient>,
     /// The open call for entries on that client.
     stream: Option<AppendStream>,
-    /// Why the member last refused its identity. It is logged only when it changes.
-    refused: String,
+    /// Why the member last rejected its identity. It is logged only when it changes.
+    rejected: String,
 }
 
 impl MemberConnection {
     /// The encoded identity of the member that this connection leads to. Each request carries it,
-    /// so that another node at the same address refuses the request.
+    /// so that another node at the same address rejects the request.
     fn target(&self) -> Option<proto::Identity> {
         Some(self.target.encode())
     }
@@ -207,7 +207,7 @@ impl MemberConnection {
         answer.map_err(unreachable)
     }
 
-    /// Sends a new member its group id and member id, without which it refuses Raft requests. A
+    /// Sends a new member its group id and member id, without which it rejects Raft requests. A
     /// failure is only logged.
     async fn assign_identity(&mut self) {
         let request = proto::AssignRequest {
@@ -216,15 +216,15 @@ impl MemberConnection {
         };
         let assign = |mut client: MemberClient| async move { client.assign(request).await };
         match self.control.hedged(&self.member.address, assign).await {
-            Ok(proto::AssignAnswer { refused }) => {
-                if !refused.is_empty() && refused != self.refused {
+            Ok(proto::AssignAnswer { refused: rejected }) => {
+                if !rejected.is_empty() && rejected != self.rejected {
                     tracing::warn!(
                         peer = %self.member.address,
-                        reason = refused,
+                        reason = rejected,
                         "a node refuses to become this member"
                     );
                 }
-                self.refused = refused;
+                self.rejected = rejected;
             }
             Err(status) => {
                 tracing::debug!(peer = %self.member.address, %status, "a node got no identity");
@@ -490,7 +490,7 @@ async fn send_pieces(
 }
 
 /// Decodes a member's answer to an append request with the entries after `previous`, up to `last`.
-/// The inner result is the last entry that the member has accepted, or its refusal: a conflict in
+/// The inner result is the last entry that the member has accepted, or its rejection: a conflict in
 /// the log, or a higher vote.
 fn decode_append(
     answer: proto::AppendAnswer,

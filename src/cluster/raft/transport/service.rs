@@ -34,7 +34,7 @@ use crate::{
         elections::failover::CandidateRank,
         error::NotRunning,
         group::{Group, RunningRaft},
-        integrity::{disk_stall::REFUSE_AFTER, read_replica::entries_after},
+        integrity::{disk_stall::REJECT_AFTER, read_replica::entries_after},
         members::{identity::MemberIdentity, membership::MemberChangeError},
         requests::{outbox::encode_answer, propose::Attempt},
         state::{
@@ -72,7 +72,7 @@ impl RaftService {
         if running.signals.stop_reason.initialized() {
             return Err(stopping());
         }
-        if running.log.sync_latency().current() >= REFUSE_AFTER {
+        if running.log.sync_latency().current() >= REJECT_AFTER {
             return Err(Status::unavailable("the disk of this node hangs"));
         }
         if running.identity != target {
@@ -167,7 +167,7 @@ fn other_member() -> Status {
     Status::failed_precondition("this node is another member, or belongs to another group")
 }
 
-/// The gRPC status with which this node refuses Raft requests once Raft has been told to stop here.
+/// The gRPC status with which this node rejects Raft requests once Raft has been told to stop here.
 fn stopping() -> Status {
     Status::unavailable("this node is leaving raft")
 }
@@ -356,11 +356,11 @@ impl Raft for RaftService {
                 .ok_or(MessageError::Missing("a node"))
                 .map_err(invalid_message)?,
         );
-        let refused = match self.0.accept_identity(node, identity).await {
+        let rejected = match self.0.accept_identity(node, identity).await {
             Ok(()) => String::new(),
-            Err(refusal) => refusal.to_string(),
+            Err(rejection) => rejection.to_string(),
         };
-        Ok(Response::new(proto::AssignAnswer { refused }))
+        Ok(Response::new(proto::AssignAnswer { refused: rejected }))
     }
 
     async fn append(
@@ -401,7 +401,7 @@ impl Raft for RaftService {
         self.0
             .peers
             .check_not_duplicate(caller(&request))
-            .map_err(|refusal| Status::permission_denied(refusal.to_string()))?;
+            .map_err(|rejection| Status::permission_denied(rejection.to_string()))?;
 
         let request = request.into_inner();
         let running = self.raft_of(request.target)?;
@@ -413,7 +413,7 @@ impl Raft for RaftService {
         }
         if request.pre {
             // The candidate has no leader, so the one that this node follows may have no quorum.
-            self.0.doubt_leader(&running);
+            self.0.suspect_leader(&running);
         }
 
         let mut rpc = VoteRequest::<TypeConfig>::new(vote, request.last.map(decode_log_id));
@@ -484,7 +484,7 @@ impl Raft for RaftService {
         let rpc = TransferLeaderRequest::new(from, request.to, request.last.map(decode_log_id));
 
         let result = running.raft.handle_transfer_leader(rpc).await;
-        let refusal = match result.map_err(internal)? {
+        let rejection = match result.map_err(internal)? {
             Ok(()) => None,
             Err(TransferLeaderError::VoteChanged { actual, .. }) => {
                 Some(Refusal::Vote(encode_vote(&actual)))
@@ -495,7 +495,7 @@ impl Raft for RaftService {
                 }))
             }
         };
-        Ok(Response::new(proto::TransferAnswer { refusal }))
+        Ok(Response::new(proto::TransferAnswer { refusal: rejection }))
     }
 
     /// Tells a candidate whether this node supports it against the leader.
@@ -512,7 +512,7 @@ impl Raft for RaftService {
         };
 
         if request.has_doubts {
-            self.0.doubt_leader(&running);
+            self.0.suspect_leader(&running);
         }
         Ok(Response::new(proto::ProbeLeaderAnswer {
             supports: running.supports(vote, candidate),

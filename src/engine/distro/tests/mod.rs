@@ -215,7 +215,7 @@ impl Side {
             registry.connect(&id.into(), Attributes::default());
             registry
                 .register(&id.into(), &key("s"), newest_publication(content))
-                .expect("not refused")
+                .expect("not rejected")
         });
         let given = &mut self.given;
         self.distro.record_write(

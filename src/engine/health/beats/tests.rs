@@ -61,7 +61,7 @@ impl Scene {
         };
         let publication = newest_publication(Published::One(instance));
         let registered = self.change(|registry| registry.register(&client, &service, publication));
-        let (service, client) = registered.expect("not refused");
+        let (service, client) = registered.expect("not rejected");
         self.beats.watch(Tick(0), service, client, &self.registry);
         self.beats.assert_invariants(&self.registry);
         (service, client)

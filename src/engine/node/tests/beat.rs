@@ -52,7 +52,7 @@ impl Scene {
     }
 
     fn handle(&mut self, input: Input) -> Reply {
-        let reply = self.node.handle(self.now, input).expect("not refused");
+        let reply = self.node.handle(self.now, input).expect("not rejected");
         self.node.assert_invariants();
         reply
     }
@@ -461,7 +461,7 @@ fn a_connection_that_is_gone_cannot_register_by_beating() {
         scene
             .node
             .handle(scene.now, beat)
-            .expect_err("refused")
+            .expect_err("rejected")
             .code(),
         -401
     );

@@ -70,7 +70,7 @@ impl Scene {
     }
 
     fn handle(&mut self, input: Input) {
-        self.node.handle(self.now, input).expect("not refused");
+        self.node.handle(self.now, input).expect("not rejected");
         self.node.assert_invariants();
     }
 
@@ -214,7 +214,7 @@ fn a_listener_that_never_acks_gets_six_attempts_and_then_the_next_change() {
 }
 
 #[test]
-fn a_change_during_a_push_is_sent_however_often_the_client_has_refused() {
+fn a_change_during_a_push_is_sent_however_often_the_client_has_rejected() {
     let mut scene = Scene::new();
     scene.listen(0, 0);
     scene.change(0);
@@ -265,9 +265,9 @@ proptest! {
     fn listeners_have_the_newest_text_in_the_end(steps in steps()) {
         let mut scene = Scene::new();
         let mut seen: BTreeMap<(usize, usize), Option<String>> = BTreeMap::new();
-        // The node gives up on a listener after six refusals in a row, whatever other listeners
+        // The node gives up on a listener after six rejections in a row, whatever other listeners
         // answer.
-        let mut refusals: BTreeMap<(usize, usize), usize> = BTreeMap::new();
+        let mut rejections: BTreeMap<(usize, usize), usize> = BTreeMap::new();
         let read = |scene: &mut Scene, seen: &mut BTreeMap<_, _>, push: &Push| {
             let (number, config) = listener(push);
             if let Some(text) = seen.get_mut(&(number, config)) {
@@ -298,9 +298,9 @@ proptest! {
                 }
                 Step::Pass(answers) => {
                     for push in scene.poll().into_iter().flatten() {
-                        let refusals = refusals.entry(listener(&push)).or_default();
-                        let answers = answers || *refusals == 5;
-                        *refusals = if answers { 0 } else { *refusals + 1 };
+                        let rejections = rejections.entry(listener(&push)).or_default();
+                        let answers = answers || *rejections == 5;
+                        *rejections = if answers { 0 } else { *rejections + 1 };
                         if answers {
                             read(&mut scene, &mut seen, &push);
                             scene.ack(&push);

@@ -124,7 +124,7 @@ fn providers_that_lose_their_proxy_together_are_held_whatever_their_nodes() {
         assert_eq!(nodes.counts("s"), [0; 3], "both were dead after all");
         let text = explanation(&mut nodes);
         assert_eq!(
-            text.matches("behind the same proxy. It stays in the lists for 10 s")
+            text.matches("behind the same proxy. It stays listed for 10 s")
                 .count(),
             2,
             "{text}"
@@ -248,7 +248,7 @@ fn a_journal_does_not_revive_an_expired_instance() {
         assert_eq!(nodes.counts("s"), [0; 2]);
         assert_eq!(
             explanation(&mut nodes)
-                .matches("It stays in the lists for 30 s")
+                .matches("It stays listed for 30 s")
                 .count(),
             1
         );

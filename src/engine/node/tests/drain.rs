@@ -45,7 +45,7 @@ impl Scene {
             0,
         );
         node.handle(now, Input::CeilingStored(now.wall * 2))
-            .expect("never refused");
+            .expect("never rejected");
         Self {
             node,
             now,
@@ -54,7 +54,7 @@ impl Scene {
     }
 
     fn handle(&mut self, input: Input) -> Reply {
-        let reply = self.node.handle(self.now, input).expect("not refused");
+        let reply = self.node.handle(self.now, input).expect("not rejected");
         self.node.assert_invariants();
         reply
     }
@@ -271,7 +271,7 @@ fn a_drain_expires_a_minute_after_its_instance_is_gone() {
     scene
         .node
         .handle(scene.now, Input::FindExpired { after: None })
-        .expect("not refused");
+        .expect("not rejected");
     assert_eq!(
         steps::take(),
         1,
@@ -298,7 +298,7 @@ fn the_first_drain_of_a_large_service_takes_no_more_steps_than_that_of_a_small_o
         scene
             .node
             .handle(scene.now, Input::write("a".into(), orders(), what))
-            .expect("not refused");
+            .expect("not rejected");
         let at = Some(HybridTime::at(scene.now.wall + 1));
         let proposal = Proposal::Metadata(MetadataOperation::Drain {
             service: orders(),
@@ -311,7 +311,7 @@ fn the_first_drain_of_a_large_service_takes_no_more_steps_than_that_of_a_small_o
             Input::Validate(Box::new(proposal.into())),
             Input::Committed(changes),
         ] {
-            scene.node.handle(scene.now, input).expect("not refused");
+            scene.node.handle(scene.now, input).expect("not rejected");
         }
         steps::take()
     });
@@ -361,7 +361,7 @@ impl Scene {
     /// Handles an input without checking the invariants. Returns the steps that this took.
     fn count_steps(&mut self, input: Input) -> u64 {
         steps::take();
-        self.node.handle(self.now, input).expect("not refused");
+        self.node.handle(self.now, input).expect("not rejected");
         steps::take()
     }
 }

@@ -1,4 +1,4 @@
-//! The pace of an evacuation, and how long it keeps instances. `tests/sim/evacuation.rs` has the
+//! The rate of an evacuation, and how long it keeps instances. `tests/sim/evacuation.rs` has the
 //! scenarios with clients that move.
 
 use roster_model::{Attributes, ClientId, CloseReason};

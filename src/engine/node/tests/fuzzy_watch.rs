@@ -78,7 +78,7 @@ impl Scene {
     }
 
     fn handle(&mut self, input: Input) {
-        self.node.handle(self.now, input).expect("not refused");
+        self.node.handle(self.now, input).expect("not rejected");
         self.checker.after_step(&self.node);
     }
 
@@ -295,7 +295,7 @@ fn the_initial_sync_ends_after_all_services_are_acknowledged() {
     assert_eq!(
         kinds.collect::<Vec<_>>(),
         [10, 0],
-        "the refused message again, and then the end"
+        "the rejected message again, and then the end"
     );
 }
 
@@ -393,8 +393,11 @@ fn a_client_has_a_limit_of_its_own() {
     for text in 0..limits::PATTERNS_PER_CLIENT {
         watch(&mut scene, 0, text).expect("below the limit");
     }
-    let refused = watch(&mut scene, 0, 1_000).expect_err("above it");
-    assert_eq!(refused, NodeError::Registry(RegistryError::TooManyPatterns));
+    let rejected = watch(&mut scene, 0, 1_000).expect_err("above it");
+    assert_eq!(
+        rejected,
+        NodeError::Registry(RegistryError::TooManyPatterns)
+    );
     watch(&mut scene, 0, 0).expect("not a new one");
     watch(&mut scene, 1, 1_000).expect("another client");
 }
@@ -412,7 +415,7 @@ fn one_user_cannot_take_all_patterns() {
             &format!("public>>*>>{number}"),
         ));
         node.handle(now, Input::Connect(client.clone(), Attributes::default()))
-            .expect("never refused");
+            .expect("never rejected");
         node.handle(
             now,
             Input::FuzzyWatch {
@@ -463,7 +466,7 @@ proptest! {
     fn watchers_know_in_the_end_which_services_exist(steps in steps()) {
         let mut scene = Scene::new();
         // After more failures in a row a client has to ask again.
-        let mut refusals = 5;
+        let mut rejections = 5;
         for step in steps {
             match step {
                 Step::Watch(number, text) => scene.watch(number, &pattern(text), None, |_| {}),
@@ -482,9 +485,9 @@ proptest! {
                 Step::Withdraw(number) => scene.withdraw(number),
                 Step::Disconnect(number) => scene.disconnect(number),
                 Step::Pass(answers) => {
-                    let answers = answers || refusals == 0;
+                    let answers = answers || rejections == 0;
                     let pushes = scene.poll().unwrap_or_default();
-                    refusals -= usize::from(!answers && !pushes.is_empty());
+                    rejections -= usize::from(!answers && !pushes.is_empty());
                     pushes.iter().for_each(|push| {
                         if answers {
                             scene.take(push);

@@ -1,6 +1,6 @@
 //! Random histories of one node. Readers never get an older list, and in the end every subscriber
 //! has the list that a query returns. Subscribers behave like SDKs: they accept only a list with a
-//! later timestamp, also after a reconnect, and they acknowledge late, refuse, or never answer.
+//! later timestamp, also after a reconnect, and they acknowledge late, reject, or never answer.
 
 use std::collections::BTreeMap;
 
@@ -69,7 +69,7 @@ enum Step {
     Subscribe(u8, u8, usize),
     Unsubscribe(u8, u8),
     Query(u8, usize, bool),
-    /// A client acknowledges or refuses one of its unanswered pushes.
+    /// A client acknowledges or rejects one of its unanswered pushes.
     Answer(u8, usize, Answer),
     /// A push is lost: never applied, never answered.
     Lose(u8),
@@ -327,7 +327,7 @@ impl World {
             .node
             .reader()
             .query(self.now, &key(which.service), selection, usize::MAX)
-            .expect("never refused");
+            .expect("never rejected");
         self.shown(which, &list)
     }
 
@@ -340,7 +340,7 @@ impl World {
             match output {
                 Output::Push(push) => self.pushed(push),
                 Output::Probe(check) => {
-                    let reason = "refused".into();
+                    let reason = "rejected".into();
                     let failed = ProbeResult::Failed {
                         certain: true,
                         reason,

@@ -212,7 +212,7 @@ fn a_reused_address_ends_the_lease_after_the_death_of_a_node() {
 
     let story = nodes.story();
     let mut sentences = story.moments.iter().map(|moment| story.describe(moment));
-    assert!(sentences.any(|sentence| sentence.contains("another program")));
+    assert!(sentences.any(|sentence| sentence.contains("another process")));
 
     nodes.run(0);
     nodes.pass(3_000);
@@ -320,7 +320,7 @@ fn heartbeats_may_be_lost_for_one_lease_while_most_nodes_are_down() {
 
 /// Node 2 is gone, or hangs behind its open port. The others know different things of it.
 #[test]
-fn heartbeats_may_wait_at_any_member_that_does_not_refuse_them() {
+fn heartbeats_may_wait_at_any_member_that_does_not_reject_them() {
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     enum LastSeen {
         Serving,

@@ -92,7 +92,7 @@ impl World {
     }
 
     fn handle(&mut self, input: Input) -> Reply {
-        self.node.handle(self.now, input).expect("not refused")
+        self.node.handle(self.now, input).expect("not rejected")
     }
 
     fn join(&mut self, count: usize) {

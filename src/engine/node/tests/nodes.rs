@@ -162,10 +162,10 @@ impl Nodes {
         };
         let mut node = Node::new(self.settings, membership, self.now(), 0);
         node.handle(self.now(), Input::CeilingStored(EPOCH * 2))
-            .expect("not refused");
+            .expect("not rejected");
         let (at, states) = std::mem::take(&mut self.kept[index]);
         node.handle(self.now(), Input::Restore { at, states })
-            .expect("not refused");
+            .expect("not rejected");
         self.nodes[index] = Some(node);
         self.files[index].clear();
     }
@@ -267,7 +267,7 @@ impl Nodes {
     pub(super) fn handle(&mut self, index: usize, input: Input) -> Reply {
         let now = self.now();
         let node = self.nodes[index].as_mut().expect("runs");
-        let reply = node.handle(now, input).expect("not refused");
+        let reply = node.handle(now, input).expect("not rejected");
         if !self.unchecked {
             self.checker.after_step(node);
         }

@@ -248,7 +248,7 @@ fn a_batch_that_repeats_an_overridden_address_costs_no_more_than_its_length() {
 /// No kind of proposal is newer than the first version yet, so the cluster pretends an even older
 /// one.
 #[test]
-fn a_proposal_is_refused_until_the_cluster_has_its_version() {
+fn a_proposal_is_rejected_until_the_cluster_has_its_version() {
     let (mut nodes, _) = disabled();
     let mut validate = |version| {
         let raised = CommittedChange::Put(CommittedValue::ClusterVersion(ClusterVersion(version)));
@@ -263,10 +263,10 @@ fn a_proposal_is_refused_until_the_cluster_has_its_version() {
             Input::Validate(Box::new(Proposal::Metadata(protect).into())),
         )
     };
-    let refused = validate(0).expect_err("too early").to_string();
+    let rejected = validate(0).expect_err("too early").to_string();
     assert!(
-        refused.contains("needs cluster version 1, and the cluster has version 0"),
-        "{refused}"
+        rejected.contains("needs cluster version 1, and the cluster has version 0"),
+        "{rejected}"
     );
     assert!(validate(1).is_ok());
 }

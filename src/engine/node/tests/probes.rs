@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use roster_model::{
     ClientId, ClusterMetadata, CommittedChange, CommittedValue, HealthChecker, HealthStatus,
-    Instance, ProbePace, ProbeResult, Published, Switch,
+    Instance, ProbeResult, ProbeTiming, Published, Switch,
 };
 use roster_wire::peer::{Message, Phase};
 
@@ -19,7 +19,7 @@ const INTERVAL: Millis = 5_000;
 /// After this time, each new instance was probed once.
 const FIRST: Millis = 2_000 + INTERVAL + 10;
 
-fn refused() -> ProbeResult {
+fn rejected() -> ProbeResult {
     ProbeResult::Failed {
         certain: true,
         reason: "connect: refused".into(),
@@ -109,7 +109,7 @@ impl Nodes {
 fn a_refused_connection_counts_at_once_and_silence_after_three_times() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..4);
-    nodes.broken = [(1, refused()), (2, silent())].into();
+    nodes.broken = [(1, rejected()), (2, silent())].into();
     nodes.pass(FIRST);
     assert_eq!(nodes.unhealthy(0, "db"), [1]);
     assert_eq!(
@@ -197,7 +197,7 @@ fn a_starting_node_serves_only_when_it_has_all_statuses() {
     let mut nodes = Nodes::start(2);
     nodes.unchecked = true;
     nodes.register_persistent(ports.clone());
-    nodes.broken = ports.clone().map(|port| (port, refused())).collect();
+    nodes.broken = ports.clone().map(|port| (port, rejected())).collect();
     nodes.pass(FIRST + INTERVAL);
     nodes.kill(1);
     nodes.run(1);
@@ -214,19 +214,19 @@ fn a_starting_node_serves_only_when_it_has_all_statuses() {
 fn a_cluster_of_a_service_sets_its_own_probe_interval_and_thresholds() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..2);
-    let pace = ProbePace {
+    let timing = ProbeTiming {
         interval: Some(1_000),
         failures: Some(2),
         recoveries: Some(1),
         timeout: None,
     };
     nodes.set_check(ClusterMetadata {
-        pace,
+        timing,
         ..ClusterMetadata::default()
     });
     nodes.pass(FIRST);
     nodes.probes.clear();
-    nodes.broken = [(1, refused())].into();
+    nodes.broken = [(1, rejected())].into();
     nodes.pass(1_010);
     assert_eq!(nodes.unhealthy(0, "db"), [0; 0]);
     nodes.pass(1_000);
@@ -241,7 +241,7 @@ fn a_cluster_of_a_service_sets_its_own_probe_interval_and_thresholds() {
 fn nothing_is_checked_while_the_checks_are_off() {
     let mut nodes = Nodes::start(1);
     nodes.register_persistent(1..2);
-    nodes.broken = [(1, refused())].into();
+    nodes.broken = [(1, rejected())].into();
     nodes.set_check(ClusterMetadata {
         checker: HealthChecker::None,
         ..ClusterMetadata::default()
@@ -290,7 +290,7 @@ fn an_ephemeral_instance_needs_its_heartbeats_and_the_check_that_it_asks_for() {
             Input::write(client, key("s"), WriteOperation::RegisterBeating(instance)),
         );
     }
-    nodes.broken = [(1, refused()), (2, refused())].into();
+    nodes.broken = [(1, rejected()), (2, rejected())].into();
     nodes.pass(FIRST);
     assert_eq!(nodes.unhealthy(0, "s"), [1], "only this one asked");
     nodes.pass(11_000);
@@ -395,7 +395,7 @@ fn all_nodes_show_the_same_health_although_messages_are_lost() {
     let mut nodes = Nodes::start(3);
     nodes.register_persistent(1..31);
     nodes.lost = |message| matches!(message, Message::HealthStatuses(_));
-    nodes.broken = (1..21).map(|port| (port, refused())).collect();
+    nodes.broken = (1..21).map(|port| (port, rejected())).collect();
     nodes.pass(FIRST + INTERVAL);
     let counts: Vec<usize> = (0..3)
         .map(|index| nodes.unhealthy(index, "db").len())
@@ -422,7 +422,7 @@ fn all_nodes_show_the_same_health_although_messages_are_lost() {
 fn a_restarted_node_learns_the_health_before_it_serves() {
     let mut nodes = Nodes::start(3);
     nodes.register_persistent(1..11);
-    nodes.broken = (1..11).map(|port| (port, refused())).collect();
+    nodes.broken = (1..11).map(|port| (port, rejected())).collect();
     nodes.pass(FIRST);
     nodes.kill(2);
     nodes.pass(4_000);
@@ -474,9 +474,9 @@ fn a_paused_node_drops_overdue_probes_and_their_results() {
     };
     let probed = Input::Probed {
         probe: begun.expect("a check"),
-        result: refused(),
+        result: rejected(),
     };
-    node.handle(after, probed).expect("not refused");
+    node.handle(after, probed).expect("not rejected");
     assert_eq!(
         (node.stats().probes.lost, node.stats().probes.unhealthy),
         (1, 0)

@@ -82,7 +82,7 @@ fn a_delayed_write_has_the_version_of_its_arrival() {
 
 /// Its caller has long given up, and may have deregistered the instance at another node.
 #[test]
-fn a_write_that_waited_too_long_is_refused() {
+fn a_write_that_waited_too_long_is_rejected() {
     let mut nodes = Nodes::start(3);
     let now = nodes.tick;
     let received = node(&mut nodes, OWNER).steady_time(now);
@@ -214,7 +214,7 @@ fn a_clock_that_waited_at_its_ceiling_asks_for_one_that_is_high_enough() {
         wall: EPOCH + 60_000,
     };
     node.handle(resumed, Input::CeilingStored(stored + 10_000))
-        .expect("never refused");
+        .expect("never rejected");
     assert!(matches!(node.outputs[..], [Output::Ceiling(wanted)] if wanted > stored + 59_000));
 }
 

@@ -65,7 +65,7 @@ impl Scene {
     }
 
     fn handle(&mut self, input: Input) -> Reply {
-        let reply = self.node.handle(self.now, input).expect("not refused");
+        let reply = self.node.handle(self.now, input).expect("not rejected");
         self.node.assert_invariants();
         reply
     }

@@ -1,5 +1,5 @@
 //! Rules that need the registry and the push engine together: timestamps, restarts, bursts,
-//! refusals and removed services.
+//! rejections and removed services.
 
 use std::collections::VecDeque;
 
@@ -78,7 +78,7 @@ impl Scene {
     }
 
     fn handle(&mut self, input: Input) -> Reply {
-        let reply = self.node.handle(self.now(), input).expect("not refused");
+        let reply = self.node.handle(self.now(), input).expect("not rejected");
         self.checker.after_step(&self.node);
         reply
     }
@@ -320,7 +320,7 @@ fn stamps_stop_at_the_ceiling_and_go_on_when_it_is_raised() {
         scene
             .node
             .handle(scene.now(), register)
-            .expect("not refused");
+            .expect("not rejected");
         scene.node.seen(scene.now(), &key("s"));
     }
     let highest = scene.query("s").0;
@@ -335,14 +335,14 @@ fn stamps_stop_at_the_ceiling_and_go_on_when_it_is_raised() {
 }
 
 #[test]
-fn refused_inputs_change_nothing() {
+fn rejected_inputs_change_nothing() {
     let mut scene = Scene::new(SETTINGS);
     scene.register("a", "s", &[1]);
     scene.subscribe("b", "s");
     scene.pass(1_000);
     let before = format!("{:?}", (scene.node.stats(), scene.node.next_deadline()));
     let (client, service): (ClientId, ServiceKey) = ("nobody".into(), key("s"));
-    let refused = [
+    let rejected = [
         Input::write(
             client.clone(),
             key("new"),
@@ -362,7 +362,7 @@ fn refused_inputs_change_nothing() {
             clusters: "".into(),
         },
     ];
-    for input in refused {
+    for input in rejected {
         let rejection = scene
             .node
             .handle(scene.now(), input)
@@ -424,7 +424,7 @@ fn a_heartbeat_on_its_way_does_not_bring_back_what_somebody_deregistered() {
 }
 
 #[test]
-fn a_client_that_is_refused_by_a_service_of_another_kind_leaves_nothing() {
+fn a_client_that_is_rejected_by_a_service_of_another_kind_leaves_nothing() {
     let mut scene = Scene::new(SETTINGS);
     let metadata = ServiceMetadata::default();
     let create = MetadataOperation::Create {
@@ -546,7 +546,7 @@ fn storm(settings: NodeSettings, spread: Millis, subscribers: u64) -> Cost {
                 push: Some(number),
                 success: true,
             };
-            scene.node.handle(scene.now(), ack).expect("never refused");
+            scene.node.handle(scene.now(), ack).expect("never rejected");
         }
         let mut outputs = Vec::new();
         scene.node.poll_and_encode(scene.now(), &mut outputs);

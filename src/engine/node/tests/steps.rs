@@ -112,7 +112,7 @@ impl Counted {
 
     fn handle(&mut self, input: Input) -> Reply {
         steps::take();
-        let reply = self.node.handle(self.now, input).expect("not refused");
+        let reply = self.node.handle(self.now, input).expect("not rejected");
         self.count();
         reply
     }

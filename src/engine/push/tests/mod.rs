@@ -134,7 +134,7 @@ impl Scene {
         self.connect(client);
         let publication = newest_publication(Published::Batch(instances.into()));
         self.change(|registry| registry.register(&client.into(), &key(service), publication))
-            .expect("not refused");
+            .expect("not rejected");
     }
 
     pub(super) fn register(&mut self, client: &str, service: &str, ports: &[u16]) {
@@ -157,7 +157,7 @@ impl Scene {
             compression: Default::default(),
         };
         self.change(|registry| registry.subscribe(&client.into(), &key(service), subscriber))
-            .expect("not refused");
+            .expect("not rejected");
     }
 
     pub(super) fn numbers(&self, client: &str, service: &str) -> (ServiceNo, ClientNo) {
@@ -437,7 +437,7 @@ fn late_foreign_and_repeated_acks_are_ignored() {
 }
 
 #[test]
-fn a_refused_push_is_tried_again_after_growing_pauses_until_it_is_taken() {
+fn a_rejected_push_is_tried_again_after_growing_pauses_until_it_is_taken() {
     let mut scene = Scene::settled();
     scene.register("a", "s", &[1]);
     let mut push = only(scene.poll());
@@ -451,7 +451,7 @@ fn a_refused_push_is_tried_again_after_growing_pauses_until_it_is_taken() {
     }
     assert!(scene.ack("b", Some(push.number)).is_some());
     assert_eq!(scene.pass(60_000).len(), 0);
-    assert_eq!(scene.engine.counts().refused, 7);
+    assert_eq!(scene.engine.counts().rejected, 7);
 }
 
 #[test]
@@ -512,7 +512,7 @@ fn after_a_failed_push_the_last_acknowledged_list_is_sent_again() {
     assert_eq!(
         ports(&only(scene.acknowledge_all(2_000))),
         [1],
-        "the refused list may have been applied"
+        "the rejected list may have been applied"
     );
 }
 
@@ -615,7 +615,7 @@ fn a_poll_is_bounded_and_the_next_one_goes_on() {
             let subscribed = scene.change_unchecked(|registry| {
                 registry.subscribe(&client, &service, subscriber.clone())
             });
-            subscribed.expect("not refused");
+            subscribed.expect("not rejected");
         }
     }
     let due = scene.engine.next_due().expect("first subscriptions");

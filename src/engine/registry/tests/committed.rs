@@ -39,7 +39,7 @@ impl Checked {
             service: key("s"),
             amendments,
         })
-        .expect("never refused");
+        .expect("never rejected");
     }
 
     fn detail(&self, service: &ServiceKey) -> Option<ServiceDetail> {
@@ -159,18 +159,18 @@ fn an_override_applies_to_an_instance_that_registers_later() {
 fn a_service_is_made_changed_and_removed_once() {
     let mut registry = Checked::new();
     let (service, metadata) = (|| key("s"), || with_threshold(0.5));
-    let refused = |result: Result<Vec<Change>, RegistryError>| result.expect_err("refused");
+    let rejected = |result: Result<Vec<Change>, RegistryError>| result.expect_err("rejected");
     let update = || MetadataOperation::Update {
         service: service(),
         metadata: with_threshold(0.7),
     };
     let remove = || MetadataOperation::Remove { service: service() };
     assert_eq!(
-        refused(registry.operate(update())),
+        rejected(registry.operate(update())),
         RegistryError::NoService(service())
     );
     assert_eq!(
-        refused(registry.operate(remove())),
+        rejected(registry.operate(remove())),
         RegistryError::NoService(service())
     );
     let create = || MetadataOperation::Create {
@@ -180,7 +180,7 @@ fn a_service_is_made_changed_and_removed_once() {
     };
     registry.operate(create()).expect("new");
     assert_eq!(
-        refused(registry.operate(create())),
+        rejected(registry.operate(create())),
         RegistryError::ServiceExists(service())
     );
     registry.operate(update()).expect("there");

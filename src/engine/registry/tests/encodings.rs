@@ -31,7 +31,7 @@ fn register(registry: &mut Registry, service: &str, port: u16, weight: f64) -> S
     );
     registry
         .register(&client, &key, newest_publication(Published::One(instance)))
-        .expect("not refused")
+        .expect("not rejected")
         .0
 }
 
@@ -145,7 +145,7 @@ fn a_full_cache_evicts_a_service_that_was_not_read_again() {
     assert!(steps::take() < 10, "its short lists are kept");
 
     let (service, view) = registry.shared(huge);
-    let refused = || {
+    let rejected = || {
         registry
             .views
             .encoded(
@@ -157,10 +157,10 @@ fn a_full_cache_evicts_a_service_that_was_not_read_again() {
             )
             .map(drop)
     };
-    assert_eq!(refused(), Err(ListTooLongError { bytes }));
+    assert_eq!(rejected(), Err(ListTooLongError { bytes }));
     steps::take();
     assert_eq!(
-        (refused(), steps::take()),
+        (rejected(), steps::take()),
         (Err(ListTooLongError { bytes }), 0),
         "its length is kept"
     );

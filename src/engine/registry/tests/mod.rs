@@ -59,7 +59,7 @@ impl Checked {
         }
     }
 
-    /// Runs an operation that may be refused, and returns its changes.
+    /// Runs an operation that may be rejected, and returns its changes.
     pub(super) fn attempt<T>(
         &mut self,
         change: impl FnOnce(&mut Registry) -> Result<T, RegistryError>,
@@ -72,15 +72,15 @@ impl Checked {
         let unchanged = changes.is_empty() && self.registry.size() == before;
         assert!(
             result.is_ok() || unchanged,
-            "a refused change changes nothing"
+            "a rejected change changes nothing"
         );
         result.map(|_| changes)
     }
 
-    /// Runs an operation that cannot be refused, and returns its changes.
+    /// Runs an operation that cannot be rejected, and returns its changes.
     pub(super) fn change<T>(&mut self, change: impl FnOnce(&mut Registry) -> T) -> Vec<Change> {
         self.attempt(|registry| Ok(change(registry)))
-            .expect("never refused")
+            .expect("never rejected")
     }
 
     /// Runs an operator's operation, which is committed at once, without Raft.
@@ -681,11 +681,14 @@ fn the_memory_of_a_connection_is_limited() {
     let register = |registry: &mut Checked, service, bytes| {
         registry.try_register(&client.into(), service, content(bytes))
     };
-    let refused = Err(RegistryError::NoRoom(10_000));
+    let rejected = Err(RegistryError::NoRoom(10_000));
     register(&mut registry, "a", 8_000).expect("there is room");
-    assert_eq!(register(&mut registry, "b", 8_000), refused);
-    assert_eq!(register(&mut registry, "a", 12_000), refused);
-    assert_eq!(registry.subscribe(client, "c", &"c".repeat(1_000)), refused);
+    assert_eq!(register(&mut registry, "b", 8_000), rejected);
+    assert_eq!(register(&mut registry, "a", 12_000), rejected);
+    assert_eq!(
+        registry.subscribe(client, "c", &"c".repeat(1_000)),
+        rejected
+    );
     register(&mut registry, "a", 10).expect("less is always taken");
     register(&mut registry, "b", 6_000).expect("there is room again");
     registry

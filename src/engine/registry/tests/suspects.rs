@@ -139,7 +139,7 @@ fn set_enabled(checked: &mut Checked, port: u16, enabled: bool) {
         service: key("s"),
         amendments: vec![(address(&instance(port)), amendment)],
     };
-    checked.operate(operation).expect("never refused");
+    checked.operate(operation).expect("never rejected");
 }
 
 fn configure(checked: &mut Checked, metadata: ServiceMetadata) {
@@ -152,8 +152,9 @@ fn configure(checked: &mut Checked, metadata: ServiceMetadata) {
 
 #[test]
 fn at_most_half_of_the_instances_are_ejected() {
-    let callable = [1, 2, 3, 4, 5].map(|count| view(&service_with(count, count)).callable().len());
-    assert_eq!(callable, [1, 1, 2, 2, 3]);
+    let available =
+        [1, 2, 3, 4, 5].map(|count| view(&service_with(count, count)).available().len());
+    assert_eq!(available, [1, 1, 2, 2, 3]);
 }
 
 #[test]
@@ -187,7 +188,7 @@ fn the_removal_of_an_ejected_instance_needs_no_push() {
 }
 
 #[test]
-fn a_selector_falls_back_to_other_zones_only_if_its_last_callable_instance_is_ejected() {
+fn a_selector_falls_back_to_other_zones_only_if_its_last_available_instance_is_ejected() {
     for (weight, expected) in [(1.0, "1"), (0.0, "1 2")] {
         let neighbour = Instance {
             weight,
@@ -246,12 +247,12 @@ fn a_suspect_that_is_called_for_lack_of_others_is_no_working_instance() {
     assert!(view(&service_with(2, 1)).has_working_instance());
 
     let all_suspected = view(&service_with(2, 2));
-    assert_eq!(all_suspected.callable().len(), 1);
+    assert_eq!(all_suspected.available().len(), 1);
     assert!(!all_suspected.has_working_instance());
 }
 
 #[test]
-fn a_suspect_returns_when_it_is_the_last_callable_instance_of_its_cluster() {
+fn a_suspect_returns_when_it_is_the_last_available_instance_of_its_cluster() {
     let mut checked = service_with(2, 1);
     let elsewhere = Instance {
         cluster: "east".into(),
@@ -277,7 +278,7 @@ fn suspicion_does_not_reach_the_protection_threshold() {
         assert!(!list(&checked, &of_clusters(clusters)).protected);
         assert_eq!(hosts(&checked, &of_clusters(clusters)), "2 3");
     }
-    assert_eq!(view(&checked).callable().len(), 2);
+    assert_eq!(view(&checked).available().len(), 2);
 
     // A real failure still reaches it.
     let failed = Instance {
@@ -287,7 +288,7 @@ fn suspicion_does_not_reach_the_protection_threshold() {
     checked.change(|registry| publish(registry, 3, Published::One(failed), None));
     assert!(list(&checked, &Selection::default()).protected);
     assert_eq!(hosts(&checked, &Selection::default()), "0 1 2 3");
-    assert_eq!(view(&checked).callable().len(), 4);
+    assert_eq!(view(&checked).available().len(), 4);
 }
 
 #[test]
@@ -309,7 +310,7 @@ fn callers_whose_zone_is_ejected_get_the_other_zones_without_protection() {
 #[test]
 fn suspicion_changes_no_export() {
     let suspected = view(&service_with(2, 1));
-    assert_eq!(suspected.without_suspicion().callable().len(), 2);
+    assert_eq!(suspected.without_suspicion().available().len(), 2);
     assert_eq!(
         mirrored(&suspected, "here"),
         mirrored(&view(&service_with(2, 0)), "here")

@@ -58,7 +58,7 @@ impl Scene {
     fn register(&mut self, client: &str, service: &ServiceKey, instances: &[Instance]) {
         let publication = newest_publication(Published::Batch(instances.into()));
         self.change(|registry| registry.register(&client.into(), service, publication))
-            .expect("not refused");
+            .expect("not rejected");
     }
 
     fn deregister(&mut self, client: &str, service: &ServiceKey) {
@@ -80,7 +80,7 @@ impl Scene {
             compression: Default::default(),
         };
         self.change(|registry| registry.subscribe(&client.into(), service, subscriber))
-            .expect("not refused");
+            .expect("not rejected");
     }
 
     fn view(&self, service: &ServiceKey) -> Option<ServiceView> {

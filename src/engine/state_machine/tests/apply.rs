@@ -16,7 +16,7 @@ use crate::{
 };
 
 fn exists(namespace: &str) -> Outcome {
-    Outcome::Refused(RegistryError::NamespaceExists(namespace.into()))
+    Outcome::Rejected(RegistryError::NamespaceExists(namespace.into()))
 }
 
 fn service(name: &str) -> ServiceKey {
@@ -140,7 +140,7 @@ fn a_proposal_is_known_for_as_long_as_somebody_waits_for_it() {
 }
 
 #[test]
-fn an_abandoned_proposal_is_refused_as_late() {
+fn an_abandoned_proposal_is_rejected_as_late() {
     let mut state = State::default();
     state.apply(&of(7, 3, 3), register("s", 80));
     assert_eq!(
@@ -242,7 +242,7 @@ fn a_service_with_instances_is_not_removed() {
     group.propose(register("s", 80));
     assert_eq!(
         group.propose(remove("s")).0,
-        Outcome::Refused(RegistryError::NotEmpty(service("s")))
+        Outcome::Rejected(RegistryError::NotEmpty(service("s")))
     );
     group.propose(deregister("s", 80));
     let (outcome, changes) = group.propose(remove("s"));
@@ -268,7 +268,7 @@ fn removing_a_service_removes_all_its_metadata() {
     }
     assert_eq!(
         group.propose(create("s")).0,
-        Outcome::Refused(RegistryError::ServiceExists(service("s")))
+        Outcome::Rejected(RegistryError::ServiceExists(service("s")))
     );
     assert_eq!(group.propose(remove("s")).1.len(), 2);
     let left: Vec<CommittedChange> = group.state.changes().collect();
@@ -365,7 +365,7 @@ fn namespace_ids_are_unique_and_the_default_one_cannot_be_created() {
     assert_eq!(group.propose(make("last")).0, Outcome::Done);
     assert_eq!(
         group.propose(make("dev")).0,
-        Outcome::Refused(RegistryError::TooManyNamespaces(limits::NAMESPACES))
+        Outcome::Rejected(RegistryError::TooManyNamespaces(limits::NAMESPACES))
     );
 }
 
@@ -434,8 +434,8 @@ proptest! {
             let before = state.clone();
             // Some come again, some late, and there are more origins than are remembered.
             let origin = if number.is_multiple_of(3) { seed % 40 } else { 0 };
-            let turn = number as u64;
-            let id = of(origin.into(), turn ^ (seed & 3), turn.saturating_sub(seed & 7));
+            let sequence = number as u64;
+            let id = of(origin.into(), sequence ^ (seed & 3), sequence.saturating_sub(seed & 7));
             let applied = state.apply(&id, proposal.clone());
             let same = copy.apply(&id, proposal);
             if number >= at {

@@ -62,9 +62,9 @@ fn accept(state: &mut State, command: Command) {
 /// Adds `count` records about configs, which is much faster than publishing as many.
 fn flood(state: &mut State, user: &str, count: usize, namespace: impl Fn(usize) -> CompactString) {
     for index in 0..count {
-        state.turn += 1;
+        state.sequence += 1;
         let record = AuditRecord {
-            number: state.turn,
+            number: state.sequence,
             request: AuditedRequest {
                 namespace: Some(namespace(index)),
                 ..request(user, "publishConfig")
@@ -97,7 +97,7 @@ fn only_a_proposal_that_changes_something_gets_a_record() {
     accept(&mut state, publish("ann", config("shop", "a")));
     let outdated = ConfigOperation::publish(config("shop", "b"));
     let outdated = Proposal::Config(outdated.expecting(Precondition::Md5("other".into())));
-    for (total, refused) in [
+    for (total, rejected) in [
         (1 << 30, create_user("root", "ann")),
         (
             1 << 30,
@@ -105,8 +105,8 @@ fn only_a_proposal_that_changes_something_gets_a_record() {
         ),
         (1, publish("ann", config("shop", "too long for the room"))),
     ] {
-        let outcome = apply_within(&mut state, total, refused);
-        assert!(matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+        let outcome = apply_within(&mut state, total, rejected);
+        assert!(matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
     assert_eq!(state.audit_records().count(), 2);
 }

@@ -82,21 +82,21 @@ impl Scene {
 
 #[test]
 fn a_config_is_changed_only_if_its_precondition_holds() {
-    let (mut scene, refused) = (
+    let (mut scene, rejected) = (
         Scene::new(),
-        Outcome::Refused(ConfigError::Changed(key("a")).into()),
+        Outcome::Rejected(ConfigError::Changed(key("a")).into()),
     );
     let mut publish = |content, expected| {
         scene.change(ConfigOperation::publish(config("a", content)).expecting(expected))
     };
-    assert_eq!(publish("one", Precondition::Md5("0".into())), refused);
+    assert_eq!(publish("one", Precondition::Md5("0".into())), rejected);
     assert_eq!(
         publish("one", Precondition::of_nacos("0")),
         Outcome::Done,
         "nothing is there yet"
     );
-    assert_eq!(publish("two", Precondition::of_nacos("0")), refused);
-    assert_eq!(publish("two", Precondition::Md5("".into())), refused);
+    assert_eq!(publish("two", Precondition::of_nacos("0")), rejected);
+    assert_eq!(publish("two", Precondition::Md5("".into())), rejected);
     assert_eq!(
         publish("two", Precondition::Md5(md5_of("one"))),
         Outcome::Done
@@ -105,12 +105,12 @@ fn a_config_is_changed_only_if_its_precondition_holds() {
         .expecting(Precondition::Md5(md5_of("one")));
     assert_eq!(
         (scene.change(remove), scene.versions("a")),
-        (refused, vec!["two -".into(), "one ann".into()])
+        (rejected, vec!["two -".into(), "one ann".into()])
     );
 }
 
 fn conflict_with(user: &str) -> Outcome {
-    Outcome::Refused(ConfigError::ApplyConflict(Box::new(key("a")), user.into()).into())
+    Outcome::Rejected(ConfigError::ApplyConflict(Box::new(key("a")), user.into()).into())
 }
 
 #[test]
@@ -453,7 +453,7 @@ fn a_config_that_clients_encrypt_takes_no_plain_content() {
         Outcome::Done
     );
     let plain = config("cipher-aes-db", "plain");
-    for refused in [
+    for rejected in [
         Config {
             audience: Audience::Tag("blue".into()),
             ..plain.clone()
@@ -461,8 +461,8 @@ fn a_config_that_clients_encrypt_takes_no_plain_content() {
         plain,
     ] {
         assert!(matches!(
-            scene.publish(refused),
-            Outcome::Refused(why)
+            scene.publish(rejected),
+            Outcome::Rejected(why)
                 if why.to_string().contains("encryptedDataKey")
         ));
     }

@@ -56,12 +56,12 @@ impl Scene {
     #[track_caller]
     fn accept(&mut self, proposal: Proposal) {
         let outcome = self.propose(proposal).outcome;
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+        assert!(!matches!(outcome, Outcome::Rejected(_)), "{outcome:?}");
     }
 
-    /// Proposes what must be refused for its bytes, and checks that it has changed nothing.
+    /// Proposes what must be rejected for its bytes, and checks that it has changed nothing.
     #[track_caller]
-    fn refuse(&mut self, proposal: Proposal) -> StorageError {
+    fn reject(&mut self, proposal: Proposal) -> StorageError {
         let before = self.state.clone();
         let levels = self.levels();
 
@@ -71,19 +71,19 @@ impl Scene {
         assert_eq!(self.levels(), levels);
 
         match applied.outcome {
-            Outcome::Refused(RegistryError::Storage(error)) => error,
+            Outcome::Rejected(RegistryError::Storage(error)) => error,
             other => panic!("{other:?}"),
         }
     }
 
-    /// Makes proposals with growing numbers, and returns the first refusal with its number.
+    /// Makes proposals with growing numbers, and returns the first rejection with its number.
     fn fill(&mut self, proposal: impl Fn(u16) -> Proposal) -> (u16, RegistryError) {
         for number in 1..2_000 {
-            if let Outcome::Refused(error) = self.propose(proposal(number)).outcome {
+            if let Outcome::Rejected(error) = self.propose(proposal(number)).outcome {
                 return (number, error);
             }
         }
-        panic!("nothing is refused");
+        panic!("nothing is rejected");
     }
 
     fn levels(&self) -> Vec<StorageLevel> {
@@ -447,10 +447,10 @@ fn assert_bytes_are_limited(kind: Kind) {
     let mut scene = Scene::new(TOTAL);
     let text = "x".repeat(4_000);
 
-    let (number, refusal) = scene.fill(|number| kind.proposal(number, &text));
-    assert!(number > 1, "{kind:?}: {refusal}");
-    let refusal = scene.refuse(kind.proposal(number, &text));
-    assert!(matches!(refusal, StorageError::Full { .. }), "{kind:?}");
+    let (number, rejection) = scene.fill(|number| kind.proposal(number, &text));
+    assert!(number > 1, "{kind:?}: {rejection}");
+    let rejection = scene.reject(kind.proposal(number, &text));
+    assert!(matches!(rejection, StorageError::Full { .. }), "{kind:?}");
 
     // The text is in memory twice, so it must count twice.
     assert!(scene.encoded_bytes(kind) < TOTAL / 2, "{kind:?}");
@@ -459,7 +459,7 @@ fn assert_bytes_are_limited(kind: Kind) {
     let mut restored = scene.restored();
     assert_eq!(restored.levels(), scene.levels(), "{kind:?}");
     for node in [&mut scene, &mut restored] {
-        assert_eq!(node.refuse(kind.proposal(number, &text)), refusal);
+        assert_eq!(node.reject(kind.proposal(number, &text)), rejection);
     }
     assert_eq!(restored.state.hash(), scene.state.hash(), "{kind:?}");
 }
@@ -472,9 +472,9 @@ fn assert_count_is_limited(kind: Kind, value: fn(CompactString) -> CommittedValu
     }
 
     // They are far above the total, which does not stop an admin.
-    let (_, refusal) = scene.fill(|number| kind.proposal(number, "text"));
+    let (_, rejection) = scene.fill(|number| kind.proposal(number, "text"));
     let too_many = AccessError::TooMany(limits::ACCESS_ENTRIES);
-    assert_eq!(refusal, RegistryError::Access(too_many), "{kind:?}");
+    assert_eq!(rejection, RegistryError::Access(too_many), "{kind:?}");
 }
 
 fn assert_old_data_is_replaced(kind: Kind, proposals: u16, length: usize) {
@@ -531,7 +531,7 @@ fn health_checks_and_selectors_are_small() {
     };
     for checker in [http_checker(&format!("{longest}x")), mysql] {
         assert_eq!(
-            scene.refuse(health_check("c", checker)).to_string(),
+            scene.reject(health_check("c", checker)).to_string(),
             "the health check has 8193 bytes, and may have 8192; make it smaller"
         );
     }
@@ -550,7 +550,7 @@ fn health_checks_and_selectors_are_small() {
         })
     };
     scene.accept(select(limits::SELECTOR_BYTES));
-    scene.refuse(select(limits::SELECTOR_BYTES + 1));
+    scene.reject(select(limits::SELECTOR_BYTES + 1));
 }
 
 #[test]
@@ -593,8 +593,8 @@ fn greedy_namespaces_leave_room_for_the_next() {
 
     let mut counts = Vec::new();
     for namespace in ["first", "second"] {
-        let (number, refusal) = scene.fill(|number| publish(config(namespace, number, &content)));
-        assert!(refusal.to_string().contains(namespace), "{refusal}");
+        let (number, rejection) = scene.fill(|number| publish(config(namespace, number, &content)));
+        assert!(rejection.to_string().contains(namespace), "{rejection}");
         counts.push(number - 1);
     }
 
@@ -614,12 +614,12 @@ fn a_quota_limits_only_its_namespace() {
         scope: StorageScope::Quota(TENANT.into()),
         limit: 10_000,
     };
-    assert_eq!(scene.refuse(publish(config(TENANT, 1, &content))), expected);
+    assert_eq!(scene.reject(publish(config(TENANT, 1, &content))), expected);
     scene.accept(publish(config("other", 1, &content)));
 }
 
 #[test]
-fn above_the_limits_only_growth_is_refused() {
+fn above_the_limits_only_growth_is_rejected() {
     let mut scene = Scene::new(100 * TOTAL);
     scene.accept(publish(config(
         TENANT,
@@ -633,10 +633,10 @@ fn above_the_limits_only_growth_is_refused() {
     scene.accept(amend([80], &labelling("old")));
     scene.quotas.storage_total = TOTAL;
 
-    scene.refuse(register("orders", 81, ""));
-    scene.refuse(register("orders", 80, "longer"));
-    scene.refuse(publish(config("other", 1, "content")));
-    scene.refuse(start_origin("west", ""));
+    scene.reject(register("orders", 81, ""));
+    scene.reject(register("orders", 80, "longer"));
+    scene.reject(publish(config("other", 1, "content")));
+    scene.reject(start_origin("west", ""));
 
     // Changes that need no more room.
     let weight = Amendment {
@@ -696,26 +696,26 @@ fn repairs_use_a_bounded_reserve_and_leave_it_when_there_is_room() {
     }
     scene.quotas.storage = "shop=1".parse().unwrap();
 
-    scene.refuse(publish(config(TENANT, 1, &"y".repeat(1_000))));
+    scene.reject(publish(config(TENANT, 1, &"y".repeat(1_000))));
     scene.accept(publish(config(TENANT, 1, &long)));
     // The config can still be changed afterwards, but not grow.
-    scene.refuse(publish(config(TENANT, 1, &"z".repeat(2_000))));
+    scene.reject(publish(config(TENANT, 1, &"z".repeat(2_000))));
     scene.accept(publish(config(TENANT, 1, "fixed")));
 
     let disable = Amendment {
         enabled: Amended::Set(false),
         ..Amendment::default()
     };
-    scene.refuse(amend([1], &labelling("only metadata")));
+    scene.reject(amend([1], &labelling("only metadata")));
     let with_much_metadata = Amendment {
         enabled: Amended::Set(false),
         ..labelling(&"x".repeat(3_000))
     };
-    scene.refuse(amend([1], &with_much_metadata));
-    let (disabled, refusal) = scene.fill(|port| amend([port], &disable));
+    scene.reject(amend([1], &with_much_metadata));
+    let (disabled, rejection) = scene.fill(|port| amend([port], &disable));
     assert!(
-        disabled > 50 && refusal.to_string().contains("overrides"),
-        "{disabled}: {refusal}"
+        disabled > 50 && rejection.to_string().contains("overrides"),
+        "{disabled}: {rejection}"
     );
     scene.accept(drain("other", address("10.0.0.1", 1)));
     assert_eq!(scene.restored().levels(), scene.levels());
@@ -741,10 +741,10 @@ fn rollbacks_take_no_room_from_drains() {
     }
     scene.quotas.storage = "shop=1".parse().unwrap();
 
-    let (number, refusal) =
+    let (number, rejection) =
         scene.fill(|number| publish(config(TENANT, number, "a longer content")));
     assert!(number > 10, "{number}");
-    assert!(refusal.to_string().contains("rollbacks"), "{refusal}");
+    assert!(rejection.to_string().contains("rollbacks"), "{rejection}");
     assert_eq!(scene.restored().levels(), scene.levels());
     assert_eq!(
         fill_with_drains(&mut scene),
@@ -755,14 +755,14 @@ fn rollbacks_take_no_room_from_drains() {
 #[test]
 fn the_drains_of_one_namespace_leave_room_for_those_of_others() {
     let mut scene = Scene::new(TOTAL);
-    let (_, refusal) = scene.fill(|port| drain(TENANT, address("10.0.0.1", port)));
-    assert!(refusal.to_string().contains("drains"), "{refusal}");
+    let (_, rejection) = scene.fill(|port| drain(TENANT, address("10.0.0.1", port)));
+    assert!(rejection.to_string().contains("drains"), "{rejection}");
 
     scene.accept(drain("other", address("10.0.0.1", 1)));
 }
 
 #[test]
-fn a_change_of_many_values_is_refused_as_a_whole() {
+fn a_change_of_many_values_is_rejected_as_a_whole() {
     let mut scene = Scene::new(TOTAL);
     scene.accept(amend([1], &labelling("old")));
     scene.accept(drain(TENANT, address("10.0.0.1", 2)));
@@ -772,21 +772,21 @@ fn a_change_of_many_values_is_refused_as_a_whole() {
         enabled: Amended::Set(true),
         ..labelling(&"x".repeat(10_000))
     };
-    scene.refuse(amend(1..100, &amendment));
+    scene.reject(amend(1..100, &amendment));
 
     assert_eq!(scene.restored().state.hash(), scene.state.hash());
 }
 
 /// Readers share the bytes of a config with the state. Other bytes would double its memory.
 #[test]
-fn a_refused_config_leaves_the_same_bytes_in_the_state() {
+fn a_rejected_config_leaves_the_same_bytes_in_the_state() {
     let mut scene = Scene::new(TOTAL);
     let stored = config_with_schema(1, "short");
     let key = CommittedKey::Config(stored.key.clone(), "".into());
     scene.accept(publish(stored));
     let before = scene.state.encoded(&key).unwrap();
 
-    scene.refuse(publish(config_with_schema(1, &"x".repeat(TOTAL))));
+    scene.reject(publish(config_with_schema(1, &"x".repeat(TOTAL))));
 
     let after = scene.state.encoded(&key).unwrap();
     assert_eq!(after.as_ptr(), before.as_ptr());

@@ -1,4 +1,4 @@
-//! Real exports of Nacos, and zips that must be refused.
+//! Real exports of Nacos, and zips that must be rejected.
 
 use super::*;
 
@@ -103,7 +103,7 @@ fn the_exports_of_nacos_are_read_and_written_again() {
 }
 
 #[test]
-fn a_damaged_zip_is_refused_or_has_the_same_contents() {
+fn a_damaged_zip_is_rejected_or_has_the_same_contents() {
     let zip = include_bytes!("../fixtures/2.5.1-exportV2.zip");
     let contents = |archive: ConfigArchive| {
         archive
@@ -129,7 +129,7 @@ fn a_damaged_zip_is_refused_or_has_the_same_contents() {
 }
 
 #[test]
-fn bad_names_and_contents_are_refused() {
+fn bad_names_and_contents_are_rejected() {
     for (name, bytes) in [
         ("../a", &b"x"[..]),
         ("g/../../a", b"x"),
@@ -147,7 +147,7 @@ fn bad_names_and_contents_are_refused() {
 }
 
 #[test]
-fn a_zip_that_unpacks_to_too_much_is_refused() {
+fn a_zip_that_unpacks_to_too_much_is_rejected() {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     let mut one =
         ZipArchive::new(Cursor::new(zipped(&[("g/a", &vec![b' '; 1 << 20])]))).expect("readable");
@@ -168,7 +168,7 @@ fn a_config_the_index_and_the_number_of_files_are_limited() {
         config_bytes: 3,
         ..LIMITS
     };
-    let refusal = |files: &[(&str, &[u8])]| {
+    let rejection = |files: &[(&str, &[u8])]| {
         let memory = RequestMemory::default();
         let archive = read(
             &zipped(files),
@@ -183,13 +183,15 @@ fn a_config_the_index_and_the_number_of_files_are_limited() {
             .unwrap_or_default()
     };
 
-    assert_eq!(refusal(&[("g/a", b"123"), (".meta.yml", b"a=\nb=")]), "");
-    assert_eq!(refusal(&[("g/a", b"123"), ("no config", b"1234")]), "");
-    assert!(refusal(&[("g/a", b"1234")]).contains("more than 3 bytes"));
-    assert!(refusal(&[("g/a", b"1"), ("g/b", b"1"), ("g/c", b"1")]).contains("more than 2 files"));
-    assert!(refusal(&[(".meta.yml", b"a=\nb=\nc=")]).contains("more than 2 files"));
+    assert_eq!(rejection(&[("g/a", b"123"), (".meta.yml", b"a=\nb=")]), "");
+    assert_eq!(rejection(&[("g/a", b"123"), ("no config", b"1234")]), "");
+    assert!(rejection(&[("g/a", b"1234")]).contains("more than 3 bytes"));
+    assert!(
+        rejection(&[("g/a", b"1"), ("g/b", b"1"), ("g/c", b"1")]).contains("more than 2 files")
+    );
+    assert!(rejection(&[(".meta.yml", b"a=\nb=\nc=")]).contains("more than 2 files"));
     let long_index = [b' '; 2 * INDEX_ENTRY_BYTES + 1];
-    assert!(refusal(&[(".meta.yml", &long_index)]).contains("more than 4096 bytes"));
+    assert!(rejection(&[(".meta.yml", &long_index)]).contains("more than 4096 bytes"));
 }
 
 #[test]

@@ -207,7 +207,8 @@ impl State {
         Ok(json!({"type": body["type"]}))
     }
 
-    /// Each write replaces all that the connection has in the service. After a refusal that stays.
+    /// Each write replaces all that the connection has in the service. After a rejection that
+    /// stays.
     fn write_instances(
         &mut self,
         id: &str,

@@ -149,7 +149,7 @@ impl State {
             "/v1/console/server/state" if self.is_v3() => {
                 Err(servlet_error(410, r#"{"code":40000}"#))
             }
-            _ if path.starts_with("/v3/") != self.is_v3() => self.refuse(path),
+            _ if path.starts_with("/v3/") != self.is_v3() => self.reject(path),
             "/v1/console/server/state" | "/v3/admin/core/state" => {
                 Ok(json!({"version": self.version}))
             }
@@ -170,11 +170,11 @@ impl State {
                     )
                 })
             }
-            _ => self.refuse(path),
+            _ => self.reject(path),
         }
     }
 
-    fn refuse(&mut self, path: &str) -> Answer {
+    fn reject(&mut self, path: &str) -> Answer {
         self.unknown.push(path.to_owned());
         Err(servlet_error(501, "no such api"))
     }
@@ -281,7 +281,7 @@ impl State {
                     .map(|(id, one)| (id.clone(), about(&one.setup)))
                     .collect())
             }
-            _ => self.refuse(path),
+            _ => self.reject(path),
         }
     }
 
@@ -396,7 +396,7 @@ impl State {
                     json!({"code": 200, "message": "stop beta ok", "data": true})
                 })
             }
-            _ if method != Method::GET => self.refuse(path),
+            _ if method != Method::GET => self.reject(path),
             ("/v1/cs/configs", "show") => {
                 self.configs.get(&key).cloned().ok_or((200, String::new()))
             }
@@ -450,7 +450,7 @@ impl State {
                     .map(|(_, entry)| entry.clone())
                     .ok_or_else(|| servlet_error(403, "Please check dataId, group or tenant."))
             }
-            _ => self.refuse(path),
+            _ => self.reject(path),
         }
     }
 

@@ -380,7 +380,7 @@ impl State {
             .extend(std::mem::take(&mut self.connections).into_values());
     }
 
-    /// Also closes the connections, and refuses gRPC until `is_starting` is reset.
+    /// Also closes the connections, and rejects gRPC until `is_starting` is reset.
     pub fn restart(&mut self) {
         self.restart_unnoticed();
         std::mem::take(&mut self.sockets).cancel();

@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::fixture::{body_text, lines, recordings, text};
 
 /// Decodes a message of a client like the server does. Returns the error if that fails.
-fn read(kind: &str, body: &str, refused: bool) -> Result<(), String> {
+fn read(kind: &str, body: &str, rejected: bool) -> Result<(), String> {
     if kind == "ConnectionSetupRequest" {
         return decode_setup(body.as_bytes())
             .map(drop)
@@ -25,9 +25,9 @@ fn read(kind: &str, body: &str, refused: bool) -> Result<(), String> {
     let request = RequestType::of(kind).ok_or("an unknown type")?;
     match decode(request, body.as_bytes()) {
         Ok(_) => Ok(()),
-        // Nacos also refused this message, because of its values.
-        Err(refusal) if refused && refusal.code != 502 => Ok(()),
-        Err(refusal) => Err(format!("{refusal:?}")),
+        // Nacos also rejected this message, because of its values.
+        Err(rejection) if rejected && rejection.code != 502 => Ok(()),
+        Err(rejection) => Err(format!("{rejection:?}")),
     }
 }
 
@@ -71,7 +71,7 @@ fn all_recorded_requests_are_decoded() {
     let mut read_in_all = 0;
     for name in recordings() {
         let lines = lines(&name);
-        let refused = |request: &Value| {
+        let rejected = |request: &Value| {
             let answers = lines
                 .iter()
                 .filter(|line| line["dir"] == "s2c" && line["conn"] == request["conn"]);
@@ -88,7 +88,7 @@ fn all_recorded_requests_are_decoded() {
             .filter(|line| line["dir"] == "c2s" && line.get("body").is_some())
         {
             let body = body_text(&line["body"]);
-            let result = read(text(line, "/type"), &body, refused(line));
+            let result = read(text(line, "/type"), &body, rejected(line));
             result.unwrap_or_else(|why| {
                 panic!(
                     "{name} at {} ms, {}: {why}\n{body}",

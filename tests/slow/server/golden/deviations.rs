@@ -29,7 +29,7 @@ const STREAM: &str = "Without its stream a client gets no pushes. So the end of 
                       instances until the transport ends.";
 const NAMESPACE: &str = "A missing namespace means the default one in all requests. Nacos fails \
                          with a null pointer, or creates a second namespace without a name.";
-const GROUP: &str = "A missing group means the default one in all requests. Nacos refuses writes, \
+const GROUP: &str = "A missing group means the default one in all requests. Nacos rejects writes, \
                      and reads from a group without a name.";
 const ADDRESS: &str =
     "Readers see one instance for each address: the newest one. Nacos lists both.";
@@ -98,7 +98,7 @@ pub const DEVIATIONS: &[Deviation] = &[
         id: "set-up / health check sent right after the set-up without waiting, 10 transports: \
              errorCodes",
         ours: "error codes: [0,0,0,0,0,0,0,0,0,0]",
-        why: "A request that arrives before the setup waits for it. Nacos refuses some with 301.",
+        why: "A request that arrives before the setup waits for it. Nacos rejects some with 301.",
     },
     Deviation {
         id: "registered connection / HealthCheckRequest, headers null",

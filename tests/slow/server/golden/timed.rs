@@ -119,7 +119,7 @@ async fn acked(case: &Case) -> Differences {
     })
     .await;
     let counts = |node: &EmbeddedNode| node.stats().pushes;
-    node.until(|node| counts(node).acked + counts(node).refused + counts(node).timed_out > 0)
+    node.until(|node| counts(node).acked + counts(node).rejected + counts(node).timed_out > 0)
         .await;
     let mut differences = Differences::default();
     let recorded = case.line["pushes"].as_array().expect("pushes").len();

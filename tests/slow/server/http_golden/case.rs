@@ -11,7 +11,7 @@ use serde_json::Value;
 #[serde(deny_unknown_fields)]
 #[expect(
     dead_code,
-    reason = "`note` is for readers. Without it here, `deny_unknown_fields` would refuse it"
+    reason = "`note` is for readers. Without it here, `deny_unknown_fields` would reject it"
 )]
 pub struct Case {
     pub id: String,
@@ -133,7 +133,7 @@ impl Answer {
 }
 
 impl Case {
-    /// Whether the server refused requests without permission.
+    /// Whether the server rejected requests without permission.
     pub fn needs_permissions(&self) -> bool {
         self.requires.contains(&Feature::Auth)
     }

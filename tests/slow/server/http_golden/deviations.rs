@@ -29,7 +29,7 @@ const BLANK: &str = "An address must not be blank";
 const LABEL: &str = "Metadata with the value null is dropped";
 const UNREADABLE: &str = "An invalid value is answered with 400 in all versions";
 const CALLER: &str = "A missing or wrong parameter is answered with 400. Nacos fails with 500";
-const NOT_DONE: &str = "A command that has no effect is refused. Nacos reports success";
+const NOT_DONE: &str = "A command that has no effect is rejected. Nacos reports success";
 const NO_NAMESPACE: &str = "An unknown namespace is answered with 404. Nacos fails with 500";
 const RESERVED: &str = "`public` is the id of the default namespace in all versions";
 const LONG_NAME: &str = "Names may be as long as the check allows";
@@ -52,7 +52,7 @@ const LABELS: &str = "Metadata keys that become the same label do not make the w
                       fail. Each gets its own label";
 const NULL: &str = "Consoles send the text `null` if there is no selector";
 const LAG: &str = "The next read shows the result of a write";
-const HEALTH: &str = "The health of persistent instances can be set. Nacos refuses it by mistake";
+const HEALTH: &str = "The health of persistent instances can be set. Nacos rejects it by mistake";
 const FORGERY: &str = "The path of a health check must not contain another host";
 const NAMELESS: &str =
     "A service must have a name. In Nacos one without a name stops the cleanup of all services";
@@ -82,7 +82,7 @@ const PASSWORD: &str = "A password has 1 to 72 bytes, because bcrypt ignores all
 const ADMIN_SETS: &str = "An admin sets any password. Tokens are announced as shorter than they \
                           are, so that clients recover sooner";
 const ADMINS: &str = "There may be several admins";
-const SILENT: &str = "A refused change has an error. Nacos 3.0.3 answers with 200 and nothing";
+const SILENT: &str = "A rejected change has an error. Nacos 3.0.3 answers with 200 and nothing";
 
 const REPEATED: &str = "The same content again is no change. Otherwise restarts of applications \
                         would push out the history";

@@ -151,7 +151,7 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
             .filter(|one| !one.is_stream && !one.key.ends_with("/backup"));
         let all: Vec<(String, String)> = all.map(|one| (one.key, one.target)).collect();
         node.handle(data_state(DataState::CatchingUp))
-            .expect("never refused");
+            .expect("never rejected");
         let mut answered = Vec::new();
         for (key, path) in &all {
             let (status, text) = ask(&target, "GET", path).await;
@@ -184,7 +184,7 @@ fn a_node_that_is_catching_up_never_says_that_something_does_not_exist() {
             503
         );
         node.handle(data_state(DataState::Current))
-            .expect("never refused");
+            .expect("never rejected");
         for (key, path) in &all {
             assert_ne!(ask(&target, "GET", path).await.0, 503, "{key}");
         }

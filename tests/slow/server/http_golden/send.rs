@@ -77,8 +77,8 @@ pub async fn send(to: &Target, request: &Request, values: &mut Placeholders) -> 
     }
 }
 
-/// Repeats a request that the node refused because other cases were hashing passwords. On a slow
-/// machine they can keep it waiting for too long. Such a refusal changes nothing, and comes only
+/// Repeats a request that the node rejected because other cases were hashing passwords. On a slow
+/// machine they can keep it waiting for too long. Such a rejection changes nothing, and comes only
 /// after the wait, so no pause is needed here.
 async fn send_when_admitted(to: &Target, request: &HttpRequest) -> io::Result<HttpAnswer> {
     let busy = PasswordError::Busy.to_string();

@@ -1,7 +1,7 @@
 //! A node with some data, and the states into which a test puts it.
 //!
 //! The states and the data go straight to the engine, as they come from Raft and from other
-//! members. So the data can change in states in which the node refuses all clients.
+//! members. So the data can change in states in which the node rejects all clients.
 
 use std::collections::BTreeMap;
 
@@ -234,7 +234,7 @@ impl Fixture {
     }
 
     fn give(&self, input: Input) {
-        self.runtime().handle(input).expect("never refused");
+        self.runtime().handle(input).expect("never rejected");
     }
 
     fn runtime(&self) -> &Runtime {

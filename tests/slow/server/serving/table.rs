@@ -3,7 +3,7 @@
 //! 1. A failed read never becomes an empty answer, and streams catch up by themselves afterwards.
 //! 2. A node that never had the data of its cluster, or is outside it, takes no client and
 //!    acknowledges nothing.
-//! 3. A node with doubtful data moves its clients to a better node. If there is none, it goes on
+//! 3. A node with unverified data moves its clients to a better node. If there is none, it goes on
 //!    with its ephemeral instances.
 //! 4. A node that is cut off may be the last one, so it serves all that it has. But it says
 //!    "nothing" only to those who could not start otherwise.
@@ -32,7 +32,7 @@ pub enum Column {
     CutOff,
     Behind,
     /// Fenced, and no node is better.
-    Doubtful,
+    Unverified,
     /// Fenced, and another node serves.
     Inferior,
     Outside,
@@ -55,7 +55,7 @@ impl Column {
                     Self::Outside
                 }
                 Fence::Diverged | Fence::StatesDiffer | Fence::Unreadable => match peer {
-                    Peer::None => Self::Doubtful,
+                    Peer::None => Self::Unverified,
                     Peer::Serving => Self::Inferior,
                 },
             },
@@ -69,7 +69,7 @@ pub fn answers(request: Request) -> &'static [(Name, [Answer; 8])] {
     use Request::*;
 
     match request {
-        //                Healthy CutOff Behind Doubtful Inferior Outside Missing Loading
+        //                Healthy CutOff Behind Unverified Inferior Outside Missing Loading
         Readiness => &[
             (Ephemeral,  [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
         ],
@@ -84,7 +84,7 @@ pub fn answers(request: Request) -> &'static [(Name, [Answer; 8])] {
             (Ephemeral,  [Right,  Right, Right, Right,   Right,   Error,  Error,  Error]),
         ],
 
-        //                Healthy CutOff Behind Doubtful Inferior Outside Missing Loading
+        //                Healthy CutOff Behind Unverified Inferior Outside Missing Loading
         GrpcQuery | GrpcSubscribe | SdkList | SdkSubscribe => &[
             (Ephemeral,  [Right,  Right, Error, Right,   Error,   Error,  Error,  Error]),
             (Persistent, [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
@@ -112,7 +112,7 @@ pub fn answers(request: Request) -> &'static [(Name, [Answer; 8])] {
             (Unknown,    [Empty,  Empty, Error, Error,   Error,   Error,  Error,  Error]),
         ],
 
-        //                Healthy CutOff Behind Doubtful Inferior Outside Missing Loading
+        //                Healthy CutOff Behind Unverified Inferior Outside Missing Loading
         // Gateways delete their routes after an error, so an open connection gets old names.
         GrpcNames => &[
             (Ephemeral,  [Right,  Right, Right, Right,   Right,   Error,  Right,  Error]),
@@ -132,7 +132,7 @@ pub fn answers(request: Request) -> &'static [(Name, [Answer; 8])] {
             (Unknown,    [Empty,  Held,  Error, Error,   Error,   Error,  Error,  Error]),
         ],
 
-        //                Healthy CutOff Behind Doubtful Inferior Outside Missing Loading
+        //                Healthy CutOff Behind Unverified Inferior Outside Missing Loading
         GrpcConfig => &[
             (Persistent, [Right,  Right, Error, Error,   Error,   Error,  Error,  Error]),
             (Unknown,    [Empty,  Empty, Error, Error,   Error,   Error,  Error,  Error]),
@@ -159,7 +159,7 @@ pub fn reactions(stream: Stream) -> &'static [(Name, [Reaction; 7])] {
     use Stream::*;
 
     match stream {
-        //                Healthy CutOff  Behind  Doubtful Inferior Outside Missing
+        //                Healthy CutOff  Behind  Unverified Inferior Outside Missing
         GrpcSubscription | XdsEndpoints | XdsDeltaEndpoints | XdsClusters => &[
             (Ephemeral,  [Follow, Follow, Hold,   Follow,  End,     End,    Hold]),
             (Persistent, [Follow, Follow, Hold,   Hold,    End,     End,    Hold]),

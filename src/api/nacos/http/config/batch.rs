@@ -30,7 +30,7 @@ const POLICY: Param = Param::text(
 );
 const TARGET: Param = Param {
     name: "targetNamespaceId",
-    about: "Namespace of the copies.",
+    about: "Target namespace.",
     ..NAMESPACE
 }
 .required();
@@ -109,7 +109,7 @@ impl From<BatchError> for NacosError {
             BatchError::Auth(error) => error.into(),
             BatchError::Budget(error) => error.into(),
             BatchError::NoNamespace(_) | BatchError::Invalid(_) => Self::validation(error),
-            BatchError::Rejected(..) => Self::Refused(
+            BatchError::Rejected(..) => Self::Rejected(
                 StatusCode::CONFLICT,
                 30_000,
                 "server error",
@@ -167,7 +167,7 @@ impl NacosCall<'_> {
     /// each config. `mode` is the parameter that selects this operation in the v1 API, such as
     /// `import`. Fails if the request has another such parameter.
     fn batch_sender(&self, mode: &str) -> Result<BatchSender, NacosError> {
-        self.refuse_other_modes(&[mode])?;
+        self.reject_other_modes(&[mode])?;
 
         // Each config of the batch gets a copy of the author.
         let by = self.author()?;
@@ -187,7 +187,7 @@ pub(super) fn with_json_errors(step: Result<NextStep, NacosError>) -> Result<Nex
 /// Answers with a zip of the matching configs that the sender may read. They must all be in one
 /// namespace.
 pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextStep, NacosError> {
-    call.refuse_other_modes(&["export", "exportV2"])?;
+    call.reject_other_modes(&["export", "exportV2"])?;
     let mut filter = ConfigFilter {
         serials: call.config_ids()?,
         ..read::filter(call)?
@@ -209,7 +209,7 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
             .await?;
 
         // Only a caller who may read all that it asked for is told that something is not there.
-        // Others are refused, whether it exists or not.
+        // Others are rejected, whether it exists or not.
         if configs.len() < expected_count {
             principal.authorize(OperationId::ExportConfigs, scope)?;
         }
@@ -401,7 +401,7 @@ fn import_response(
     })
 }
 
-/// A refusal of an import or a clone that has status 200, as in Nacos. Callers look at the code.
+/// A rejection of an import or a clone that has status 200, as in Nacos. Callers look at the code.
 fn nothing_written(code: u32, message: &str) -> NacosAnswer {
     NacosAnswer::bare(&json!({"code": code, "message": message, "data": {"succCount": 0}}))
 }

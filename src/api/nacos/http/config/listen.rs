@@ -235,7 +235,7 @@ async fn wait_for_changes(
             let client = sender_hash(principal, listening);
             if let Reply::TryAnotherNode = runtime.handle(Input::LongPoll { client })? {
                 return Err(NacosError::unavailable(
-                    "this node may lack changes of its cluster; listen at another node".into(),
+                    "this node may be behind its cluster; listen at another node".into(),
                 ));
             }
         }

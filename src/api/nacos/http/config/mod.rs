@@ -181,7 +181,7 @@ const NOT_SERVED: [(&str, &str); 4] = [
     ),
     (
         "/cs/ops",
-        "Roster has no Derby and no cache to dump; use `roster cluster backup`, `roster config \
+        "Roster has no Derby and no cache to dump; use `roster backup create`, `roster config \
          import` or the setting `log`",
     ),
     ("/cs/config/gray", NO_GRAY_LABELS),
@@ -288,13 +288,13 @@ impl<'a> NacosCall<'a> {
 
     /// Fails if the request sets a parameter that selects another operation ([`MODES`]), except
     /// those in `own`. Ignoring it could, for example, publish a gray release to all clients.
-    fn refuse_other_modes(&self, own: &[&str]) -> Result<(), NacosError> {
+    fn reject_other_modes(&self, own: &[&str]) -> Result<(), NacosError> {
         match MODES
             .into_iter()
             .find(|name| !own.contains(name) && self.has_mode(name))
         {
             Some(name @ ("grayName" | "grayRuleExp")) => Err(NacosError::disabled(&format!(
-                "`{name}` is refused, and nothing was changed. {NO_GRAY_LABELS}"
+                "`{name}` is not supported, and nothing was changed. {NO_GRAY_LABELS}"
             ))),
             Some(name) => Err(NacosError::disabled(&format!(
                 "this operation has no `{name}`; nothing was changed"
@@ -315,10 +315,10 @@ impl<'a> NacosCall<'a> {
         self.unambiguous_param(&[GROUP.name, OLD_GROUP.name])
     }
 
-    /// Parses and authorizes the key of the config that the request is for. Refuses all [`MODES`]
+    /// Parses and authorizes the key of the config that the request is for. Rejects all [`MODES`]
     /// except `modes`.
     fn config_key(&self, modes: &[&str]) -> Result<Authorized<ConfigKey>, NacosError> {
-        self.refuse_other_modes(modes)?;
+        self.reject_other_modes(modes)?;
         let id = self.required(ID.name, "String")?;
         let group = self.config_group()?;
         if group.is_empty() && self.version != V1 {

@@ -242,7 +242,7 @@ pub(super) fn scope(filter: &ConfigFilter) -> AccessTarget {
     })
 }
 
-/// The caller of a search, whose permission must still be checked for each config. Refuses a caller
+/// The caller of a search, whose permission must still be checked for each config. Rejects a caller
 /// who may read no config in the namespace, because the namespace would look empty.
 fn searcher(call: &NacosCall<'_>, filter: &ConfigFilter) -> Result<Principal, NacosError> {
     let principal = call.context.defer_authorization();
@@ -254,10 +254,10 @@ fn searcher(call: &NacosCall<'_>, filter: &ConfigFilter) -> Result<Principal, Na
 }
 
 /// Answers with a page of the configs that match the request's filter. Before v3 the page has the
-/// contents, and is refused if they are too long.
+/// contents, and is rejected if they are too long.
 fn search(call: &NacosCall<'_>, page: PageRange) -> Result<NextStep, NacosError> {
-    // Refuse the parameters that select another operation on this path, such as `export`.
-    call.refuse_other_modes(&[])?;
+    // Reject the parameters that select another operation on this path, such as `export`.
+    call.reject_other_modes(&[])?;
     let filter = filter(call)?;
 
     // An exact search has names instead of patterns, and names must be valid.

@@ -156,7 +156,7 @@ fn tags(call: &NacosCall<'_>) -> Option<CompactString> {
 /// Creates or replaces a config, or a gray release if `betaIps` or `tag` is given. `casMd5` makes
 /// it a compare-and-set.
 fn publish(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
-    // These parameters make it a gray release. Those that select other operations are refused.
+    // These parameters make it a gray release. Those that select other operations are rejected.
     let allowed_modes = [TAG.name, BETA.name];
     let key = call.config_key(&allowed_modes)?.into_inner();
     let text = call.params.text(TEXT.name);

@@ -67,7 +67,7 @@ fn each_literal_of_postgresql_has_its_value() {
 }
 
 #[test]
-fn an_escape_of_postgresql_that_is_no_character_is_refused() {
+fn an_escape_of_postgresql_that_is_no_character_is_rejected() {
     for escape in [r"\0", r"\xe8", r"\350", r"\u12", r"\ud800", r"\U00110000"] {
         for sql in [
             format!("\nE'\n{escape}'"),
@@ -212,7 +212,7 @@ fn an_open_quote_is_reported_in_the_line_where_it_begins() {
 }
 
 #[test]
-fn a_dump_that_ends_in_a_comment_or_in_dollar_quotes_is_refused() {
+fn a_dump_that_ends_in_a_comment_or_in_dollar_quotes_is_rejected() {
     for (dialect, start) in [
         (Mysql, "/* a"),
         (Mysql, "/*!1 a"),

@@ -86,7 +86,7 @@ fn a_killed_leader_is_replaced_before_any_timeout_whichever_follower_notices() {
 
 /// A partition of the simulated network refuses new connections, as a firewall may.
 #[test]
-fn a_leader_that_refuses_only_one_follower_stays() {
+fn a_leader_that_rejects_only_one_follower_stays() {
     for distance in 1..=few_or_all(1, 2) {
         let (mut cluster, leader, _) = serving();
         let follower = (leader + distance) % 3;
@@ -134,8 +134,8 @@ fn a_large_write_blocks_no_others_after_a_stalled_leader_was_deposed() {
     let pause = write(&mut cluster, leader, 2);
 
     assert!(pause < Duration::from_secs(10), "{pause:?}");
-    // It may follow the small one, and then needs three transfers: to the new leader, to a follower,
-    // and back to this read replica.
+    // It may follow the small one, and then needs three transfers: to the new leader, to a
+    // follower, and back to this read replica.
     cluster.pass(Duration::from_secs(3));
     assert_eq!(large.try_recv(), Ok(Answer::Done));
 }

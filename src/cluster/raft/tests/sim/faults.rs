@@ -70,7 +70,7 @@ impl Run {
         self.cluster.pass(time);
     }
 
-    /// The followers see closed connections, and the leader's machine refuses new ones.
+    /// The followers see closed connections, and the leader's machine rejects new ones.
     fn leader_killed(&mut self, leader: usize) {
         self.crash(leader);
         self.cluster.refuse_connections(leader);
@@ -257,7 +257,7 @@ impl Run {
                     return assert_eq!(count, Some(1), "the instance was there before");
                 }
                 Some(Answer::NotDone(_)) | None => self.cluster.step(),
-                Some(other) => panic!("a question is answered or refused, and not {other:?}"),
+                Some(other) => panic!("a question is answered or rejected, and not {other:?}"),
             }
             assert!(
                 self.cluster.trace.now() - began < WHOLE,
@@ -367,7 +367,7 @@ impl Run {
                 .expect("the node runs")
             {
                 Answer::Done => return,
-                Answer::NotDone(why) if why.contains("being changed already") => {}
+                Answer::NotDone(why) if why.contains("already in progress") => {}
                 other => panic!("there is no fault, but the answer is {other:?}"),
             }
             assert!(

@@ -128,7 +128,7 @@ fn check_policy(name: &str, facts: &RaftFacts, policy: &ServingPolicy) {
     let agrees = match &policy.persistent {
         Access::Serve => has_data && facts.fences.is_empty(),
         Access::Wait => !has_data && facts.fences.is_empty(),
-        Access::Refuse(_) => !facts.fences.is_empty(),
+        Access::Reject(_) => !facts.fences.is_empty(),
     };
     assert!(agrees, "{name} has {facts:?}, but {policy:?}");
 

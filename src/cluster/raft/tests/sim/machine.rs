@@ -290,7 +290,7 @@ fn runtime(machine: &Machine) -> Arc<Runtime> {
     .expect("starts");
     runtime
         .handle(Input::CeilingStored(EPOCH.as_millis() as u64 * 2))
-        .expect("not refused");
+        .expect("not rejected");
     runtime
 }
 
@@ -346,7 +346,7 @@ async fn run_distro(machine: Arc<Mutex<Machine>>, group: Arc<Group>, peers: Arc<
         loop {
             group.measure_lag();
             let report = Input::Health(group.runtime.health_report(group.health_report()));
-            group.runtime.handle(report).expect("not refused");
+            group.runtime.handle(report).expect("not rejected");
             let _ = timeout(Duration::from_millis(500), policies.changed()).await;
         }
     };

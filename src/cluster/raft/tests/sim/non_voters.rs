@@ -65,7 +65,7 @@ fn set_suffrage(cluster: &mut Cluster, node: usize, suffrage: Suffrage) -> Answe
     change(cluster, 0, MemberChange::SetSuffrage(address, suffrage))
 }
 
-fn assert_refused(answer: &Answer, words: &str) {
+fn assert_rejected(answer: &Answer, words: &str) {
     assert!(
         matches!(answer, Answer::NotDone(why) if why.contains(words)),
         "{answer:?}"
@@ -79,7 +79,7 @@ fn a_non_voter_gets_no_vote_after_a_restart_or_from_another_leader() {
     assert_is_non_voter(&mut cluster, node, 3);
     assert_eq!(cluster.ask(node, Request::Make(1)), Some(Answer::Done));
     let own = address(&cluster.name(node)).to_string();
-    assert_refused(
+    assert_rejected(
         &change(&mut cluster, 0, MemberChange::Transfer(Some(own.clone()))),
         "promote it first",
     );
@@ -129,7 +129,7 @@ fn a_dead_non_voter_costs_no_quorum_and_is_not_promoted() {
     let node = add_non_voter(&mut cluster);
     assert_is_non_voter(&mut cluster, node, 3);
     cluster.kill(node);
-    assert_refused(
+    assert_rejected(
         &set_suffrage(&mut cluster, node, Suffrage::Voter),
         "start it before",
     );
@@ -230,7 +230,7 @@ fn a_dead_non_voter_holds_back_an_upgrade_only_until_it_is_evicted() {
         cluster.machines[0].lock().requests.is_some()
     });
     let answer = change(&mut cluster, 0, MemberChange::FinishUpgrade);
-    assert_refused(&answer, "does not answer");
+    assert_rejected(&answer, "does not answer");
 
     cluster.pass(2 * NON_VOTER_TIMEOUT);
     wait_for_members(&mut cluster, 1);

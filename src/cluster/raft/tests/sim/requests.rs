@@ -126,7 +126,7 @@ async fn propose(group: &Group, change: Proposal) -> Result<(), GroupError> {
     group.propose(change.into()).await.map(drop)
 }
 
-/// The node refuses overrides for a service that it does not know yet, so it catches up first.
+/// The node rejects overrides for a service that it does not know yet, so it catches up first.
 async fn amend(group: &Group, key: u16, version: u64) -> Result<(), GroupError> {
     group.catch_up().await?;
     propose(group, amendment(key, version)).await

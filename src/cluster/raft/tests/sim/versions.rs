@@ -97,7 +97,7 @@ fn finish(cluster: &mut Cluster, node: usize) -> Option<Answer> {
 }
 
 /// Checks that `node` refuses to finish the upgrade, because of the third member.
-fn assert_refuses(cluster: &mut Cluster, node: usize, reason: &str) {
+fn assert_rejects(cluster: &mut Cluster, node: usize, reason: &str) {
     let reason = format!("{} {reason}", address("n3"));
     let answer = finish(cluster, node);
     assert!(
@@ -113,7 +113,7 @@ fn the_version_is_raised_only_on_request_and_when_all_members_understand_it() {
     restart(&mut cluster, 0, NEW);
     restart(&mut cluster, 1, NEW);
     for node in 0..3 {
-        assert_refuses(&mut cluster, node, "runs an older release");
+        assert_rejects(&mut cluster, node, "runs an older release");
     }
 
     restart(&mut cluster, 2, NEW);
@@ -122,23 +122,23 @@ fn the_version_is_raised_only_on_request_and_when_all_members_understand_it() {
     restart(&mut cluster, 1, NEW);
 
     cluster.kill(2);
-    assert_refuses(&mut cluster, 0, "does not answer");
+    assert_rejects(&mut cluster, 0, "does not answer");
     cluster.start(2);
     restart(&mut cluster, 2, NEW);
-    assert_stays(&mut cluster, "a refused request is not remembered");
+    assert_stays(&mut cluster, "a rejected request is not remembered");
 
     // A follower passes the request on, and it may be repeated.
     for node in [1, 0] {
         assert_eq!(finish(&mut cluster, node), Some(Answer::Done));
     }
-    let are_refused = |cluster: &Cluster| {
+    let are_rejected = |cluster: &Cluster| {
         cluster
             .machines
             .iter()
             .all(|machine| check_version(&machine.lock().dir(), OLD).is_err())
     };
     cluster.until("it is raised", BOUND, |cluster| {
-        all_have(cluster, NEW) && are_refused(cluster)
+        all_have(cluster, NEW) && are_rejected(cluster)
     });
     assert_eq!(cluster.ask(2, Request::Make(1)), Some(Answer::Done));
 }

@@ -1,8 +1,8 @@
 //! The reasons for which a checker accepts what would otherwise be a violation.
 //!
-//! An excuse that is too wide hides bugs, so each use is counted. A checker first finds something
-//! wrong, such as a missing instance, and only then asks for an excuse. Each excuse needs a control
-//! in `needed_excuses.rs`.
+//! An exemption that is too wide hides bugs, so each use is counted. A checker first finds
+//! something wrong, such as a missing instance, and only then asks for an exemption. Each exemption
+//! needs a control in `needed_exemptions.rs`.
 
 use std::{collections::BTreeMap, fmt};
 
@@ -11,7 +11,7 @@ use strum::IntoEnumIterator;
 use crate::world::World;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, strum::EnumIter)]
-pub enum Excuse {
+pub enum Exemption {
     // A change is late.
     /// The network of this run loses single messages, which only anti-entropy repairs.
     LostMessages,
@@ -66,7 +66,7 @@ pub enum Excuse {
     SuspicionLimit,
     /// The provider has come back from an earlier silence, so it has more time to answer.
     SuspicionDamped,
-    /// Other clients of the node were silent too, so the node may have doubted itself.
+    /// Other clients of the node were silent too, so the node may have suspected its own network.
     SilentTogether,
 
     // An older state follows a newer one.
@@ -97,52 +97,52 @@ pub enum Excuse {
     MemberNeverReturns,
 }
 
-/// How many checks each excuse has let pass in one run.
-pub type ExcuseCounts = BTreeMap<Excuse, u64>;
+/// How many checks each exemption has let pass in one run.
+pub type ExemptionCounts = BTreeMap<Exemption, u64>;
 
 impl World {
-    /// Counts one use of an excuse. Returns false, and counts nothing, if this run denies it.
-    pub fn excuse(&self, excuse: Excuse) -> bool {
-        self.try_excuses(&[(excuse, true)])
+    /// Counts one use of an exemption. Returns false, and counts nothing, if this run denies it.
+    pub fn exemption(&self, exemption: Exemption) -> bool {
+        self.try_exemptions(&[(exemption, true)])
     }
 
-    /// Whether any of these excuses applies, and is not denied. Counts the first such excuse.
-    pub fn try_excuses(&self, candidates: &[(Excuse, bool)]) -> bool {
+    /// Whether any of these exemptions applies, and is not denied. Counts the first such exemption.
+    pub fn try_exemptions(&self, candidates: &[(Exemption, bool)]) -> bool {
         let valid = candidates
             .iter()
-            .find(|(excuse, applies)| *applies && self.denied_excuse != Some(*excuse));
-        let Some((excuse, _)) = valid else {
+            .find(|(exemption, applies)| *applies && self.denied_exemption != Some(*exemption));
+        let Some((exemption, _)) = valid else {
             return false;
         };
 
-        *self.excuses.borrow_mut().entry(*excuse).or_default() += 1;
+        *self.exemptions.borrow_mut().entry(*exemption).or_default() += 1;
         true
     }
 }
 
-/// The excuses of many runs. It prints as a table, which also names the unused ones.
+/// The exemptions of many runs. It prints as a table, which also names the unused ones.
 #[derive(Debug, Default)]
-pub struct ExcuseTotals {
-    runs: ExcuseCounts,
-    checks: ExcuseCounts,
+pub struct ExemptionTotals {
+    runs: ExemptionCounts,
+    checks: ExemptionCounts,
 }
 
-impl ExcuseTotals {
-    pub fn add(&mut self, run: &ExcuseCounts) {
-        for (excuse, checks) in run {
-            *self.runs.entry(*excuse).or_default() += 1;
-            *self.checks.entry(*excuse).or_default() += checks;
+impl ExemptionTotals {
+    pub fn add(&mut self, run: &ExemptionCounts) {
+        for (exemption, checks) in run {
+            *self.runs.entry(*exemption).or_default() += 1;
+            *self.checks.entry(*exemption).or_default() += checks;
         }
     }
 }
 
-impl fmt::Display for ExcuseTotals {
+impl fmt::Display for ExemptionTotals {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(out, "{:<24}{:>8}{:>10}", "excuse", "runs", "checks")?;
-        for excuse in Excuse::iter() {
-            let name = format!("{excuse:?}");
-            let runs = self.runs.get(&excuse).unwrap_or(&0);
-            let checks = self.checks.get(&excuse).unwrap_or(&0);
+        writeln!(out, "{:<24}{:>8}{:>10}", "exemption", "runs", "checks")?;
+        for exemption in Exemption::iter() {
+            let name = format!("{exemption:?}");
+            let runs = self.runs.get(&exemption).unwrap_or(&0);
+            let checks = self.checks.get(&exemption).unwrap_or(&0);
             writeln!(out, "{name:<24}{runs:>8}{checks:>10}")?;
         }
         Ok(())

@@ -1,6 +1,6 @@
-//! A control for each excuse: a plan in which correct nodes pass with the excuse, and fail without
-//! it. An excuse without a control does not compile. One that is no longer needed fails its test,
-//! and should be deleted.
+//! A control for each exemption: a plan in which correct nodes pass with the exemption, and fail
+//! without it. An exemption without a control does not compile. One that is no longer needed fails
+//! its test, and should be deleted.
 
 use roster_engine_test_support::few_or_all;
 
@@ -8,7 +8,7 @@ use crate::{
     client::Kind::{self, Go, Java, Node, Python, Rust},
     controls::START,
     event::{MILLI, Micros, SECOND},
-    excuse::Excuse,
+    exemption::Exemption,
     origins::Following,
     plan::{Act, DAY_MILLIS, Fault, Plan, SETTLES, Theme},
     scenarios::short_plan,
@@ -23,12 +23,12 @@ const TIMINGS: u64 = 32;
 /// For how long after [`START`] slow links stay slow.
 const SLOW_FOR: Micros = 60 * SECOND;
 
-/// Declares the control of each excuse, and a test for it.
+/// Declares the control of each exemption, and a test for it.
 macro_rules! controls {
-    ($($excuse:ident => $scene:ident,)*) => {
-        fn control(excuse: Excuse, seed: u64) -> Plan {
-            match excuse {
-                $(Excuse::$excuse => $scene(seed).plan,)*
+    ($($exemption:ident => $scene:ident,)*) => {
+        fn control(exemption: Exemption, seed: u64) -> Plan {
+            match exemption {
+                $(Exemption::$exemption => $scene(seed).plan,)*
             }
         }
 
@@ -36,7 +36,7 @@ macro_rules! controls {
             $(
                 #[test]
                 fn $scene() {
-                    super::assert_needed(super::Excuse::$excuse);
+                    super::assert_needed(super::Exemption::$exemption);
                 }
             )*
         }
@@ -81,23 +81,23 @@ controls! {
     MemberNeverReturns => a_member_that_stays_down,
 }
 
-fn assert_needed(excuse: Excuse) {
+fn assert_needed(exemption: Exemption) {
     for seed in 1..=TIMINGS {
-        let plan = control(excuse, seed);
+        let plan = control(exemption, seed);
         let mut strict = World::new(&plan);
-        strict.denied_excuse = Some(excuse);
+        strict.denied_exemption = Some(exemption);
         strict.run();
         if strict.failure.is_none() {
             continue;
         }
 
-        // The two runs differ only in the excuse, so its denial has caused the failure.
+        // The two runs differ only in the exemption, so its denial has caused the failure.
         let mut lenient = World::new(&plan);
         lenient.run_until(few_or_all(strict.now, plan.ends_at));
         assert_eq!(lenient.failure, None, "{plan}");
         return;
     }
-    panic!("the control passes without {excuse:?}");
+    panic!("the control passes without {exemption:?}");
 }
 
 /// A plan in the making, in which all clients are providers. Times count from [`START`].

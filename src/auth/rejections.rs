@@ -1,4 +1,5 @@
-//! Remembers which requests were refused, so that an operator sees which clients lack a permission.
+//! Remembers which requests were rejected, so that an operator sees which clients lack a
+//! permission.
 
 use std::{
     cmp::Reverse,
@@ -17,23 +18,23 @@ use crate::{
     audit::{AuditEntry, USER_EXISTS},
 };
 
-/// The maximum number of different refusals that are remembered.
-const MAX_REFUSALS: usize = 1_000;
-/// The target of the refusals that were merged to make room.
+/// The maximum number of different rejections that are remembered.
+const MAX_REJECTIONS: usize = 1_000;
+/// The target of the rejections that were merged to make room.
 const OTHER_TARGETS: &str = "other targets";
-/// A refusal that repeats is logged once in this time.
+/// A rejection that repeats is logged once in this time.
 const LOG_PAUSE: Millis = 60_000;
 
-/// Refused requests of one kind.
+/// Rejected requests of one kind.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    /// Why they were refused.
+pub struct Rejection {
+    /// Why they were rejected.
     pub why: AuthError,
     /// What was asked for.
     pub operation: OperationId,
     /// What it was for.
     pub target: String,
-    /// Address of the client. Unspecified if refusals from several were merged.
+    /// Address of the client. Unspecified if rejections from several were merged.
     pub from: IpAddr,
     /// Whether a person sent all of them, with a browser or the command line.
     pub is_interactive: bool,
@@ -49,8 +50,8 @@ pub struct Refusal {
     audited_count: u64,
 }
 
-impl Refusal {
-    /// One request, refused at `now`.
+impl Rejection {
+    /// One request, rejected at `now`.
     pub(super) fn new(
         now: Now,
         why: &AuthError,
@@ -101,20 +102,20 @@ impl Refusal {
 }
 
 /// From where, which operation, for what, and why.
-type RefusalKey = (IpAddr, &'static str, String, String);
+type RejectionKey = (IpAddr, &'static str, String, String);
 
 #[derive(Default)]
-pub(super) struct Refusals(Mutex<RefusalTable>);
+pub(super) struct Rejections(Mutex<RejectionTable>);
 
 #[derive(Default)]
-struct RefusalTable {
-    recent: BTreeMap<RefusalKey, Refusal>,
+struct RejectionTable {
+    recent: BTreeMap<RejectionKey, Rejection>,
     /// Those that had to leave `recent`, by operation and target. Only guesses keep their target,
     /// so there is one entry for each operation and for each user.
-    merged: BTreeMap<(&'static str, String), Refusal>,
+    merged: BTreeMap<(&'static str, String), Rejection>,
 }
 
-/// The user who was denied. `None` if the request was refused for another reason than a missing
+/// The user who was denied. `None` if the request was rejected for another reason than a missing
 /// permission.
 fn denied_user(why: &AuthError) -> Option<Account> {
     if let AuthError::Denied(user) = why {
@@ -124,16 +125,16 @@ fn denied_user(why: &AuthError) -> Option<Account> {
     }
 }
 
-impl RefusalTable {
-    /// Frees one place in the full table: merges the oldest refusal of the caller that has the
-    /// most, so that one caller cannot push out the refusals of others. Returns the address and the
-    /// user of that caller.
+impl RejectionTable {
+    /// Frees one place in the full table: merges the oldest rejection of the caller that has the
+    /// most, so that one caller cannot push out the rejections of others. Returns the address and
+    /// the user of that caller.
     fn make_room(&mut self) -> Option<(IpAddr, Option<Account>)> {
         let mut callers = BTreeMap::new();
-        for (kind, refusal) in &self.recent {
-            let age = Reverse((refusal.last_tick, kind));
+        for (kind, rejection) in &self.recent {
+            let age = Reverse((rejection.last_tick, kind));
             let (count, oldest) = callers
-                .entry((refusal.from, denied_user(&refusal.why)))
+                .entry((rejection.from, denied_user(&rejection.why)))
                 .or_insert((0, age));
             *count += 1;
             *oldest = age.max(*oldest);
@@ -141,33 +142,33 @@ impl RefusalTable {
         let (caller, (_, Reverse((_, oldest)))) =
             callers.into_iter().max_by_key(|(_, rank)| *rank)?;
 
-        let mut refusal = self.recent.remove(&oldest.clone())?;
-        if !refusal.is_guess {
-            refusal.target = OTHER_TARGETS.to_owned();
+        let mut rejection = self.recent.remove(&oldest.clone())?;
+        if !rejection.is_guess {
+            rejection.target = OTHER_TARGETS.to_owned();
         }
         match self
             .merged
-            .entry((refusal.operation.name(), refusal.target.clone()))
+            .entry((rejection.operation.name(), rejection.target.clone()))
         {
-            Entry::Vacant(entry) => drop(entry.insert(refusal)),
+            Entry::Vacant(entry) => drop(entry.insert(rejection)),
             Entry::Occupied(entry) => {
                 let merged = entry.into_mut();
                 // The records must not blame one user for the requests of others.
-                if denied_user(&merged.why) != denied_user(&refusal.why) {
+                if denied_user(&merged.why) != denied_user(&rejection.why) {
                     merged.why = AuthError::NoLogin;
                 }
-                merged.add(&refusal);
+                merged.add(&rejection);
             }
         }
         Some(caller)
     }
 }
 
-impl Refusals {
-    /// Counts a refused request together with equal earlier ones, for operators and the audit
-    /// trail. Logs it the first time, and then at most once a minute. The new refusals of a caller
-    /// that has filled the table are not logged at first, unless they are guesses.
-    pub(super) fn note(&self, new: Refusal) {
+impl Rejections {
+    /// Counts a rejected request together with equal earlier ones, for operators and the audit
+    /// trail. Logs it the first time, and then at most once a minute. The new rejections of a
+    /// caller that has filled the table are not logged at first, unless they are guesses.
+    pub(super) fn note(&self, new: Rejection) {
         let key = (
             new.from,
             new.operation.name(),
@@ -176,16 +177,16 @@ impl Refusals {
         );
         let mut table = self.0.lock();
 
-        let to_log = if let Some(refusal) = table.recent.get_mut(&key) {
-            refusal.add(&new);
-            let is_reminder_due = new.last_tick.since(refusal.logged_at) >= LOG_PAUSE;
+        let to_log = if let Some(rejection) = table.recent.get_mut(&key) {
+            rejection.add(&new);
+            let is_reminder_due = new.last_tick.since(rejection.logged_at) >= LOG_PAUSE;
             is_reminder_due.then(|| {
-                refusal.logged_at = new.last_tick;
-                refusal.clone()
+                rejection.logged_at = new.last_tick;
+                rejection.clone()
             })
         } else {
-            // A caller that fills the table with ever new refusals must not fill the log, too.
-            let is_flooding = table.recent.len() >= MAX_REFUSALS
+            // A caller that fills the table with ever new rejections must not fill the log, too.
+            let is_flooding = table.recent.len() >= MAX_REJECTIONS
                 && table.make_room() == Some((new.from, denied_user(&new.why)));
             table.recent.insert(key, new.clone());
             (!is_flooding || new.is_guess).then_some(new)
@@ -193,78 +194,78 @@ impl Refusals {
 
         // Other requests do not wait for the log.
         drop(table);
-        if let Some(refusal) = to_log {
-            refusal.log();
+        if let Some(rejection) = to_log {
+            rejection.log();
         }
     }
 
-    /// Returns the refusals that are not in the audit trail yet, each with its count since the last
-    /// call, and marks them as audited.
-    pub(super) fn take_unaudited(&self) -> Vec<Refusal> {
+    /// Returns the rejections that are not in the audit trail yet, each with its count since the
+    /// last call, and marks them as audited.
+    pub(super) fn take_unaudited(&self) -> Vec<Rejection> {
         let mut unaudited = Vec::new();
-        let RefusalTable { recent, merged } = &mut *self.0.lock();
-        for refusal in recent.values_mut().chain(merged.values_mut()) {
-            if refusal.count > refusal.audited_count {
-                let count = refusal.count - refusal.audited_count;
-                refusal.audited_count = refusal.count;
-                unaudited.push(Refusal {
+        let RejectionTable { recent, merged } = &mut *self.0.lock();
+        for rejection in recent.values_mut().chain(merged.values_mut()) {
+            if rejection.count > rejection.audited_count {
+                let count = rejection.count - rejection.audited_count;
+                rejection.audited_count = rejection.count;
+                unaudited.push(Rejection {
                     count,
-                    ..refusal.clone()
+                    ..rejection.clone()
                 });
             }
         }
         unaudited
     }
 
-    /// The remembered refusals of applications that tried to register an instance at `target`.
-    pub(super) fn of_registrations(&self, target: &AccessTarget) -> Vec<Refusal> {
+    /// The remembered rejections of applications that tried to register an instance at `target`.
+    pub(super) fn of_registrations(&self, target: &AccessTarget) -> Vec<Rejection> {
         use OperationId::{BeatInstance, RegisterInstance, RegisterOrBeatInstance};
 
         let target = target.to_string();
         let table = self.0.lock();
-        let matching = table.recent.values().filter(|refusal| {
+        let matching = table.recent.values().filter(|rejection| {
             matches!(
-                refusal.operation,
+                rejection.operation,
                 RegisterInstance | RegisterOrBeatInstance | BeatInstance
-            ) && refusal.target == target
-                && !refusal.is_interactive
+            ) && rejection.target == target
+                && !rejection.is_interactive
         });
         matching.cloned().collect()
     }
 
-    /// All remembered refusals, the newest first.
-    pub(super) fn all(&self) -> Vec<Refusal> {
+    /// All remembered rejections, the newest first.
+    pub(super) fn all(&self) -> Vec<Rejection> {
         let table = self.0.lock();
-        let mut refusals =
+        let mut rejections =
             Vec::from_iter(table.recent.values().chain(table.merged.values()).cloned());
         drop(table);
-        refusals.sort_by_key(|refusal| Reverse(refusal.last_tick));
-        refusals
+        rejections.sort_by_key(|rejection| Reverse(rejection.last_tick));
+        rejections
     }
 }
 
-impl From<&Refusal> for AuditEntry {
-    fn from(refusal: &Refusal) -> Self {
-        let user = denied_user(&refusal.why);
-        let mut request = json!({"refused": refusal.why.to_string()});
-        if refusal.is_guess {
+impl From<&Rejection> for AuditEntry {
+    fn from(rejection: &Rejection) -> Self {
+        let user = denied_user(&rejection.why);
+        let mut request = json!({"rejected": rejection.why.to_string()});
+        if rejection.is_guess {
             request[USER_EXISTS] = true.into();
         }
         Self {
             id: None,
-            at: refusal.last,
+            at: rejection.last,
             user: user.as_ref().map(|user| user.name().clone()),
             display_name: user.as_ref().and_then(Account::display_name),
-            from: refusal.from,
+            from: rejection.from,
             agent: CompactString::default(),
-            operation: refusal.operation.name().into(),
-            namespace: namespace_in(&refusal.target).map(Into::into),
-            target: refusal.target.as_str().into(),
+            operation: rejection.operation.name().into(),
+            namespace: namespace_in(&rejection.target).map(Into::into),
+            target: rejection.target.as_str().into(),
             request,
             before: Value::Null,
             after: Value::Null,
             status: 403,
-            count: refusal.count,
+            count: rejection.count,
         }
     }
 }
@@ -280,64 +281,67 @@ fn namespace_in(target: &str) -> Option<&str> {
 mod tests {
     use super::*;
 
-    fn failed_login(at: u64, user: &str, host: u8) -> Refusal {
+    fn failed_login(at: u64, user: &str, host: u8) -> Rejection {
         let now = Now {
             tick: Tick(at),
             wall: at,
         };
         let (target, from) = (AccessTarget::Account(user.into()), [127, 0, 0, host].into());
-        Refusal {
+        Rejection {
             is_guess: user == "nacos",
-            ..Refusal::new(now, &AuthError::NoLogin, OperationId::Login, &target, from)
+            ..Rejection::new(now, &AuthError::NoLogin, OperationId::Login, &target, from)
         }
     }
 
-    fn counts(refusals: &[Refusal]) -> Vec<u64> {
-        refusals.iter().map(|refusal| refusal.count).collect()
+    fn counts(rejections: &[Rejection]) -> Vec<u64> {
+        rejections.iter().map(|rejection| rejection.count).collect()
     }
 
     #[test]
-    fn repeated_refusals_are_counted_and_audited_once() {
-        let refusals = Refusals::default();
-        refusals.note(failed_login(1, "ann", 1));
-        refusals.note(failed_login(2, "ann", 1));
-        assert_eq!(counts(&refusals.all()), [2]);
-        assert_eq!(counts(&refusals.take_unaudited()), [2]);
+    fn repeated_rejections_are_counted_and_audited_once() {
+        let rejections = Rejections::default();
+        rejections.note(failed_login(1, "ann", 1));
+        rejections.note(failed_login(2, "ann", 1));
+        assert_eq!(counts(&rejections.all()), [2]);
+        assert_eq!(counts(&rejections.take_unaudited()), [2]);
 
-        refusals.note(failed_login(3, "ann", 1));
-        assert_eq!(counts(&refusals.take_unaudited()), [1]);
-        assert!(refusals.take_unaudited().is_empty());
+        rejections.note(failed_login(3, "ann", 1));
+        assert_eq!(counts(&rejections.take_unaudited()), [1]);
+        assert!(rejections.take_unaudited().is_empty());
     }
 
     #[test]
-    fn one_caller_hides_neither_earlier_nor_later_refusals() {
-        let refusals = Refusals::default();
-        refusals.note(failed_login(0, "early", 1));
+    fn one_caller_hides_neither_earlier_nor_later_rejections() {
+        let rejections = Rejections::default();
+        rejections.note(failed_login(0, "early", 1));
         for at in 1..=1_005 {
-            refusals.note(failed_login(at, &at.to_string(), 2));
+            rejections.note(failed_login(at, &at.to_string(), 2));
         }
-        refusals.note(failed_login(2_000, "late", 3));
+        rejections.note(failed_login(2_000, "late", 3));
 
-        let times = Vec::from_iter(refusals.all().iter().map(|refusal| refusal.last));
-        assert_eq!(times.len(), MAX_REFUSALS + 1);
-        assert_eq!((times[0], times[1], times[MAX_REFUSALS]), (2_000, 1_005, 0));
+        let times = Vec::from_iter(rejections.all().iter().map(|rejection| rejection.last));
+        assert_eq!(times.len(), MAX_REJECTIONS + 1);
+        assert_eq!(
+            (times[0], times[1], times[MAX_REJECTIONS]),
+            (2_000, 1_005, 0)
+        );
     }
 
     #[test]
     fn a_flood_loses_no_count_and_hides_no_guess() {
-        let refusals = Refusals::default();
+        let rejections = Rejections::default();
         for at in 0..1_220 {
             let user = if at < 20 {
                 "nacos".to_owned()
             } else {
                 at.to_string()
             };
-            refusals.note(failed_login(at, &user, 1));
+            rejections.note(failed_login(at, &user, 1));
         }
 
-        let mut audited = refusals.take_unaudited();
+        let mut audited = rejections.take_unaudited();
         assert_eq!(counts(&audited).iter().sum::<u64>(), 1_220);
-        audited.retain(|refusal| refusal.target == "user nacos");
+        audited.retain(|rejection| rejection.target == "user nacos");
         assert_eq!(counts(&audited), [20]);
         assert_eq!(audited[0].from, IpAddr::from([127, 0, 0, 1]));
     }

@@ -1,9 +1,9 @@
-//! The limits of the guarantees as rules: which fault excuses what, and for how long
+//! The limits of the guarantees as rules: which fault allows what, and for how long
 //! (`docs/development/chaos.md`). All times are in seconds.
 
 use super::{Absence, Delay, Effect, FaultHistory, Ghost, Outage, Period};
 use crate::promise::{
-    CUT_OFF_HOLD, Deadline, Excuse, GHOST_MARGIN, HEARTBEAT_LEASE, HEARTBEAT_TIMEOUT,
+    CUT_OFF_HOLD, Deadline, Exemption, GHOST_MARGIN, HEARTBEAT_LEASE, HEARTBEAT_TIMEOUT,
     LONGEST_HEARTBEAT_HOLD, NODE_DOWN_LEASE, WRITE_DEADLINE,
 };
 
@@ -22,15 +22,15 @@ const TAKEOVER: f64 = 5.0;
 const LATE_RETURN: f64 = 0.25;
 
 /// A period after which a deadline begins anew.
-pub(super) struct ExcusedPeriod {
+pub(super) struct ExemptPeriod {
     pub period: Period,
-    pub excuse: Excuse,
+    pub exemption: Exemption,
     /// For the report, as in `node 2 was down`.
     pub cause: String,
 }
 
 /// The faults that lay on the path of a write or a push, the most direct ones first.
-pub(super) fn excuse_delay(history: &FaultHistory, delay: &Delay) -> Vec<ExcusedPeriod> {
+pub(super) fn exempt_delay(history: &FaultHistory, delay: &Delay) -> Vec<ExemptPeriod> {
     let needs_quorum = delay.deadline.needs_quorum();
     // After a repair, Raft has the deadline of a write to elect a leader and to catch up.
     let mut recovery = WRITE_DEADLINE - delay.deadline.seconds();
@@ -40,32 +40,32 @@ pub(super) fn excuse_delay(history: &FaultHistory, delay: &Delay) -> Vec<Excused
         recovery = recovery.min(RECONNECT);
     }
 
-    let mut excused = Vec::new();
+    let mut exempt = Vec::new();
     for outage in &history.outages {
         let mut period = outage.period.extend(recovery);
         if !period.overlaps(delay.period) || (outage.effect.hits_only_raft() && !needs_quorum) {
             continue;
         }
 
-        let excuse = if outage.node == delay.source || outage.node == delay.node {
+        let exemption = if outage.node == delay.source || outage.node == delay.node {
             // A node must work around its disk, and not wait for the repair.
             if outage.effect == Effect::NoDisk {
                 period.until = period.from + recovery;
             }
-            Excuse::FaultOnPath
+            Exemption::FaultOnPath
         } else if needs_quorum && history.may_hit_leader(outage) {
             // The other voters must replace a failed leader, and not wait for its repair.
             if outage.effect != Effect::Slow {
                 period.until = period.from + recovery;
             }
-            Excuse::LeaderFault
+            Exemption::LeaderFault
         } else {
             continue;
         };
         let cause = format!("node {} was {}", outage.node + 1, outage.effect);
-        excused.push(ExcusedPeriod {
+        exempt.push(ExemptPeriod {
             period,
-            excuse,
+            exemption,
             cause,
         });
     }
@@ -73,31 +73,31 @@ pub(super) fn excuse_delay(history: &FaultHistory, delay: &Delay) -> Vec<Excused
     if needs_quorum {
         let relevant = Period::new(delay.period.from - recovery, delay.period.until);
         for period in history.without_quorum(relevant) {
-            excused.push(ExcusedPeriod {
+            exempt.push(ExemptPeriod {
                 period: period.extend(recovery),
-                excuse: Excuse::NoQuorum,
+                exemption: Exemption::NoQuorum,
                 cause: "there was no quorum".to_owned(),
             });
         }
     }
 
-    excused.retain(|excused| excused.period.overlaps(delay.period));
+    exempt.retain(|exempt| exempt.period.overlaps(delay.period));
     // Among faults of one kind, the longest is the most likely cause.
-    excused.sort_by(|a, b| {
-        a.excuse
-            .cmp(&b.excuse)
+    exempt.sort_by(|a, b| {
+        a.exemption
+            .cmp(&b.exemption)
             .then(b.period.length().total_cmp(&a.period.length()))
     });
-    excused
+    exempt
 }
 
 /// Why a dead provider may be offered after its deadline. Each fault on its path begins a lease,
 /// but only if the provider could still be listed when that fault began.
-pub(super) fn excuse_ghost(history: &FaultHistory, ghost: &Ghost) -> Option<Excuse> {
+pub(super) fn exempt_ghost(history: &FaultHistory, ghost: &Ghost) -> Option<Exemption> {
     let deadline = ghost.death.deadline.seconds();
 
     if history.observed_seconds(Period::new(ghost.death.at, ghost.at)) <= deadline {
-        return Some(Excuse::MachineStalled);
+        return Some(Exemption::MachineStalled);
     }
 
     if ghost.death.owner.is_none()
@@ -113,26 +113,26 @@ pub(super) fn excuse_ghost(history: &FaultHistory, ghost: &Ghost) -> Option<Excu
             leases.push((
                 stall.from,
                 stall.extend(lease_of(ghost)),
-                Excuse::MachineStalled,
+                Exemption::MachineStalled,
             ));
         }
     }
     for outage in &history.outages {
         for period in leases_from(history, outage, ghost) {
-            leases.push((outage.period.from, period, Excuse::NodeLease));
+            leases.push((outage.period.from, period, Exemption::NodeLease));
         }
     }
     leases.sort_unstable_by(|a, b| a.0.total_cmp(&b.0));
 
     let mut listed_until = ghost.death.at + deadline;
-    for (fault_began, lease, excuse) in leases {
+    for (fault_began, lease, exemption) in leases {
         if fault_began > listed_until + JOURNAL_INTERVAL {
             break;
         }
         // A stall also stops the clock of a lease.
         let overdue = history.observed_seconds(Period::new(lease.from, ghost.at)) - lease.length();
         if ghost.at >= lease.from && overdue <= 0.0 {
-            return Some(excuse);
+            return Some(exemption);
         }
         listed_until = listed_until.max(lease.until);
     }
@@ -161,7 +161,7 @@ fn seconds_held(history: &FaultHistory, ghost: &Ghost) -> f64 {
 }
 
 /// Whether the peers of a node knew that it was dead, and nothing else was wrong meanwhile. A
-/// deployed node that refuses this command may still be silent to its peers, as behind a proxy.
+/// deployed node that rejects this command may still be silent to its peers, as behind a proxy.
 fn is_lone_crash(history: &FaultHistory, outage: &Outage) -> bool {
     let period = outage.period.extend(RECONNECT);
     let mut others = (0..history.nodes.len()).filter(|node| *node != outage.node);
@@ -230,13 +230,13 @@ fn extension_by(history: &FaultHistory, third: &Outage, ghost: &Ghost) -> Option
 }
 
 /// Why a living provider may be missing or unhealthy.
-pub(super) fn excuse_absence(history: &FaultHistory, absence: &Absence) -> Option<Excuse> {
+pub(super) fn exempt_absence(history: &FaultHistory, absence: &Absence) -> Option<Exemption> {
     let lease = match absence.owner {
         Some(_) => NODE_DOWN_LEASE,
         None => HEARTBEAT_LEASE,
     };
     if absence.at - absence.last_contact >= lease {
-        return Some(Excuse::LeaseRanOut);
+        return Some(Exemption::LeaseRanOut);
     }
 
     for outage in &history.outages {
@@ -247,16 +247,16 @@ pub(super) fn excuse_absence(history: &FaultHistory, absence: &Absence) -> Optio
         }
 
         if outage.effect == Effect::CutOff && cut_outlasts_lease(history, outage, absence, lease) {
-            return Some(Excuse::LeaseRanOut);
+            return Some(Exemption::LeaseRanOut);
         }
         if hits_owner && returns_late(history, outage, absence) {
-            return Some(Excuse::LateReturn);
+            return Some(Exemption::LateReturn);
         }
     }
 
     let recent = Period::new(absence.at - WRITE_DEADLINE, absence.at);
     let stalled = recent.length() - history.observed_seconds(recent);
-    (stalled >= DISCONNECTING_STALL).then_some(Excuse::MachineStalled)
+    (stalled >= DISCONNECTING_STALL).then_some(Exemption::MachineStalled)
 }
 
 /// Whether a cut has lasted so long that a living provider with this `lease` may be missing.

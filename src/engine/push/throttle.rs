@@ -49,7 +49,7 @@ impl Burst {
 
 /// When a service was pushed to all subscribers, and how long later changes merge.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct PushPace {
+pub(super) struct PushThrottle {
     pushed: Tick,
     window: Millis,
     /// The bytes of the longest list that was made since then, sent or not.
@@ -59,8 +59,8 @@ pub(super) struct PushPace {
 /// After a longer list there is a pause of a millisecond for each KiB.
 const LONG_BYTES: usize = 1024 * 1024;
 
-impl PushPace {
-    /// The pacing after a push to all subscribers with `cost` bytes in total. The merge window
+impl PushThrottle {
+    /// The throttling after a push to all subscribers with `cost` bytes in total. The merge window
     /// grows with the cost, between the configured minimum and maximum.
     pub(super) fn after(now: Tick, cost: u64, settings: &PushSettings) -> Self {
         let window = settings.window.saturating_mul(cost) / settings.storm_bytes.max(1);
@@ -129,49 +129,56 @@ mod tests {
             (9 * CHEAP, 900),
             (COSTLY, 1_000),
         ] {
-            let pace = PushPace::after(Tick(50), cost, &SETTINGS);
-            assert_eq!(pace.due(Tick(60)), Tick(50 + window), "after {cost} bytes");
-            assert_eq!(pace.due(Tick(5_000)), Tick(5_000), "quiet");
+            let throttle = PushThrottle::after(Tick(50), cost, &SETTINGS);
+            assert_eq!(
+                throttle.due(Tick(60)),
+                Tick(50 + window),
+                "after {cost} bytes"
+            );
+            assert_eq!(throttle.due(Tick(5_000)), Tick(5_000), "quiet");
         }
     }
 
     #[test]
     fn a_change_of_a_quiet_service_never_waits_whatever_it_costs() {
-        let pace = PushPace::after(Tick(0), 0, &SETTINGS);
+        let throttle = PushThrottle::after(Tick(0), 0, &SETTINGS);
         assert_eq!(
-            pace.postpone(Tick(100), burst(100, 100), u64::MAX, &SETTINGS),
+            throttle.postpone(Tick(100), burst(100, 100), u64::MAX, &SETTINGS),
             None
         );
     }
 
     #[test]
     fn a_cheap_burst_leaves_after_one_window() {
-        let pace = PushPace::after(Tick(0), CHEAP, &SETTINGS);
+        let throttle = PushThrottle::after(Tick(0), CHEAP, &SETTINGS);
         assert_eq!(
-            pace.postpone(Tick(100), burst(0, 99), CHEAP, &SETTINGS),
+            throttle.postpone(Tick(100), burst(0, 99), CHEAP, &SETTINGS),
             None
         );
     }
 
     #[test]
     fn many_cheap_changes_are_a_storm() {
-        let pace = PushPace::after(Tick(0), 0, &SETTINGS);
+        let throttle = PushThrottle::after(Tick(0), 0, &SETTINGS);
         let many = Burst {
             changes: 5,
             ..burst(0, 99)
         };
-        assert_eq!(pace.postpone(Tick(100), many, CHEAP / 5, &SETTINGS), None);
         assert_eq!(
-            pace.postpone(Tick(100), many, CHEAP / 4, &SETTINGS),
+            throttle.postpone(Tick(100), many, CHEAP / 5, &SETTINGS),
+            None
+        );
+        assert_eq!(
+            throttle.postpone(Tick(100), many, CHEAP / 4, &SETTINGS),
             Some(Tick(199))
         );
     }
 
     #[test]
     fn a_costly_burst_waits_at_most_the_limit() {
-        let pace = PushPace::after(Tick(0), 0, &SETTINGS);
+        let throttle = PushThrottle::after(Tick(0), 0, &SETTINGS);
         let mut now = 100;
-        while let Some(later) = pace.postpone(Tick(now), burst(1, now), COSTLY, &SETTINGS) {
+        while let Some(later) = throttle.postpone(Tick(now), burst(1, now), COSTLY, &SETTINGS) {
             assert!(later > Tick(now) && later <= Tick(1_000));
             now = later.0;
         }
@@ -180,13 +187,13 @@ mod tests {
 
     #[test]
     fn one_quiet_window_ends_the_wait() {
-        let pace = PushPace::after(Tick(0), 0, &SETTINGS);
+        let throttle = PushThrottle::after(Tick(0), 0, &SETTINGS);
         assert_eq!(
-            pace.postpone(Tick(300), burst(1, 290), COSTLY, &SETTINGS),
+            throttle.postpone(Tick(300), burst(1, 290), COSTLY, &SETTINGS),
             Some(Tick(390))
         );
         assert_eq!(
-            pace.postpone(Tick(390), burst(1, 290), COSTLY, &SETTINGS),
+            throttle.postpone(Tick(390), burst(1, 290), COSTLY, &SETTINGS),
             None
         );
     }
@@ -194,9 +201,9 @@ mod tests {
     #[test]
     fn long_lists_are_followed_by_time_to_read_them() {
         for (bytes, window) in [(LONG_BYTES, 100), (3 * LONG_BYTES, 3_072)] {
-            let mut pace = PushPace::after(Tick(0), 0, &SETTINGS);
-            pace.sent(bytes);
-            assert_eq!(pace.due(Tick(1)), Tick(window), "after {bytes} bytes");
+            let mut throttle = PushThrottle::after(Tick(0), 0, &SETTINGS);
+            throttle.sent(bytes);
+            assert_eq!(throttle.due(Tick(1)), Tick(window), "after {bytes} bytes");
         }
     }
 
@@ -208,10 +215,10 @@ mod tests {
             storm_bytes: 0,
             ..SETTINGS
         };
-        let pace = PushPace::after(Tick(5), u64::MAX, &settings);
-        assert_eq!(pace.due(Tick(5)), Tick(5));
+        let throttle = PushThrottle::after(Tick(5), u64::MAX, &settings);
+        assert_eq!(throttle.due(Tick(5)), Tick(5));
         assert_eq!(
-            pace.postpone(Tick(5), burst(5, 5), u64::MAX, &settings),
+            throttle.postpone(Tick(5), burst(5, 5), u64::MAX, &settings),
             None
         );
     }

@@ -1,4 +1,4 @@
-//! Which nodes are refused, and with which error.
+//! Which nodes are rejected, and with which error.
 
 use roster_cluster::peer::PeerDialer;
 use roster_net::grpc::peer_client::PeerClient;
@@ -12,10 +12,10 @@ use super::{
 };
 
 #[tokio::test]
-async fn nodes_that_do_not_belong_are_refused_with_the_reason() {
+async fn nodes_that_do_not_belong_are_rejected_with_the_reason() {
     let node = Member::first(&[(2, NOBODY)]).await;
     let member = Identity::new(2);
-    let other_secret = "the secret of the cluster (peer_secret) differs from that of this node";
+    let other_secret = "the cluster's peer_secret differs from this node's";
     let cases = [
         (
             Identity {
@@ -62,10 +62,10 @@ async fn nodes_that_do_not_belong_are_refused_with_the_reason() {
         .await
         .expect("a member is accepted");
     for (caller, expected) in cases {
-        let status = raw::ask(node.address, &caller).await.expect_err("refused");
+        let status = raw::ask(node.address, &caller).await.expect_err("rejected");
         assert_eq!((status.code(), status.message()), expected);
         let (_frames, ended) = raw::link(node.address, &caller).await;
-        let status = ended.await.expect("no panic").expect_err("refused");
+        let status = ended.await.expect("no panic").expect_err("rejected");
         assert_eq!((status.code(), status.message()), expected);
     }
 }
@@ -89,7 +89,7 @@ async fn a_member_is_recognized_by_its_id_under_another_address() {
 }
 
 #[tokio::test]
-async fn a_copy_of_a_running_member_is_refused_whatever_address_it_names() {
+async fn a_copy_of_a_running_member_is_rejected_whatever_address_it_names() {
     let original = SilentMember::start(Identity::new(2)).await;
     let mut node = Member::first(&[(2, original)]).await;
     node.linked().await;
@@ -99,7 +99,7 @@ async fn a_copy_of_a_running_member_is_refused_whatever_address_it_names() {
             address,
             ..Identity::of_run(2, 9)
         };
-        let status = raw::ask(node.address, &copy).await.expect_err("refused");
+        let status = raw::ask(node.address, &copy).await.expect_err("rejected");
         assert!(status.message().contains("was copied"), "{status}");
     }
     raw::ask(node.address, &Identity::new(2))
@@ -135,7 +135,7 @@ async fn nodes_that_do_not_belong_are_not_called() {
 }
 
 #[tokio::test]
-async fn members_with_different_secrets_refuse_each_other() {
+async fn members_with_different_secrets_reject_each_other() {
     let ((one, at_one), (two, at_two)) = (bind().await, bind().await);
     let mut one = Member::start(MemberSetup::new(1, &[(2, at_two)]), one);
     let mut two = Member::start(
