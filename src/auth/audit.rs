@@ -364,7 +364,7 @@ pub struct AuditTrail {
 
 impl AuditTrail {
     /// Creates the audit trail whose files are in the data directory `dir`, and starts the thread
-    /// that writes them. No file is opened yet. Fails if the system rejects another thread.
+    /// that writes them. No file is opened yet. Fails if the system cannot start another thread.
     pub fn start(dir: &Path) -> io::Result<Arc<Self>> {
         Self::start_with_limits(dir, FILE_BYTES, QUEUE_LIMITS)
     }

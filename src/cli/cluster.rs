@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, process::ExitCode};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
 use roster_cluster::raft;
@@ -100,6 +100,13 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
+    /// Moved to `roster backup`.
+    // clap would suggest `recover` or `remove` instead, and both are destructive.
+    #[command(hide = true, aliases = ["backup", "check-backup", "restore-namespace"])]
+    Restore {
+        #[arg(allow_hyphen_values = true)]
+        _ignored: Vec<String>,
+    },
     /// Turn a stopped node into a new single-node cluster.
     ///
     /// Use this if a majority of nodes is permanently lost, the node's files are damaged, or its
@@ -165,6 +172,9 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
                 .call_within(SLOW_CALL_TIMEOUT, endpoints::WRITE_SNAPSHOT, &NoInput)
                 .await?;
             target.report(&answer, "the node writes a snapshot to compact its log")?;
+        }
+        ClusterCommand::Restore { .. } => {
+            bail!("this command has moved; see `roster backup --help`")
         }
         ClusterCommand::Recover { place, dry_run } => {
             let address = place.advertise.to_compact_string();

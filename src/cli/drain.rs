@@ -1,7 +1,8 @@
 //! The command `roster instance drain`, and the texts of all drains.
 
-use std::{process::ExitCode, time::Duration};
+use std::{net::SocketAddr, process::ExitCode, time::Duration};
 
+use anyhow::{anyhow, ensure};
 use clap::Args;
 use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, HostPort};
 use roster_process::terminal::say;
@@ -44,19 +45,21 @@ impl WaitArgs {
 }
 
 #[derive(Args)]
-#[command(allow_missing_positional = true)]
+// clap's `allow_missing_positional` would fail if an option separates the two arguments.
+#[command(override_usage = "roster instance drain [OPTIONS] [SERVICE] <IP:PORT>")]
 pub(super) struct DrainArgs {
-    /// Name of the service, without its group [default: all services at the address]
-    service: Option<String>,
+    /// Name of the service, without its group. Or only the address, to drain all its services.
+    #[arg(value_name = "SERVICE|IP:PORT")]
+    service: String,
     /// Address of the instance.
     #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
-    address: HostPort,
+    address: Option<HostPort>,
     /// Namespace of the services.
     #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: String,
-    /// Group of the service.
-    #[arg(long, short, default_value = DEFAULT_GROUP, requires = "service")]
+    /// Group of the service. Without a service, the drain covers all groups.
+    #[arg(long, short, default_value = DEFAULT_GROUP, requires = "address")]
     group: String,
     #[command(flatten)]
     wait: WaitArgs,
@@ -74,22 +77,28 @@ pub(super) struct DrainArgs {
 /// Runs `roster instance drain`. The node does the waiting. The exit code is 1 if clients may still
 /// use the instance.
 pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
-    match &args.service {
-        // An instance that belongs to another service may still receive traffic, so that error is
-        // not ignored.
-        Some(service) => args.missing.apply(
-            &[ErrorCode::ServiceNotFound, ErrorCode::InstanceNotFound],
-            drain_one_service(&args, service).await,
-        ),
-        None => args.missing.apply(
-            &[ErrorCode::AddressNotFound],
-            drain_all_services(&args).await,
-        ),
-    }
+    let first = &args.service;
+    let Some(address) = &args.address else {
+        let address = grammar::instance_address(first)
+            .map_err(|advice| anyhow!("`{first}` is not an address; {advice}"))?;
+        let result = drain_all_services(&args, &address).await;
+        return args.missing.apply(&[ErrorCode::AddressNotFound], result);
+    };
+
+    ensure!(
+        first.parse::<SocketAddr>().is_err(),
+        "drain one address at a time"
+    );
+    // An instance that belongs to another service may still receive traffic, so that error is not
+    // ignored.
+    args.missing.apply(
+        &[ErrorCode::ServiceNotFound, ErrorCode::InstanceNotFound],
+        drain_one_service(&args, address).await,
+    )
 }
 
-async fn drain_one_service(args: &DrainArgs, service: &str) -> anyhow::Result<ExitCode> {
-    let address = &args.address;
+async fn drain_one_service(args: &DrainArgs, address: &HostPort) -> anyhow::Result<ExitCode> {
+    let service = &args.service;
     let request = DrainRequest {
         service: ServiceReference {
             namespace: (&args.namespace).into(),
@@ -118,8 +127,7 @@ async fn drain_one_service(args: &DrainArgs, service: &str) -> anyhow::Result<Ex
     args.report(&result, was_drained, &text)
 }
 
-async fn drain_all_services(args: &DrainArgs) -> anyhow::Result<ExitCode> {
-    let address = &args.address;
+async fn drain_all_services(args: &DrainArgs, address: &HostPort) -> anyhow::Result<ExitCode> {
     let request = DrainAllRequest {
         namespace: (&args.namespace).into(),
         ip: address.host.clone(),

@@ -4,6 +4,7 @@ use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
 use roster_model::limits::MAINTENANCE_MILLIS;
+use roster_process::terminal::say;
 use roster_schema::{
     DisabledListParams, ErrorCode, HostDrainRequest, HostMaintenance, HostParams, endpoints,
 };
@@ -110,7 +111,13 @@ async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let list = target
         .call(endpoints::LIST_DISABLED_INSTANCES, &params)
         .await?;
-    target.report(&json!({"hosts": list.hosts}), &format_hosts(&list.hosts))
+    if list.truncated {
+        say(format_args!(
+            "The list may be incomplete. Try one namespace, with --namespace."
+        ));
+    }
+    let json = json!({"hosts": list.hosts, "truncated": list.truncated});
+    target.report(&json, &format_hosts(&list.hosts))
 }
 
 /// A table of hosts in maintenance.

@@ -37,7 +37,7 @@ pub(super) struct CheckArgs {
     #[arg(long, requires = "CheckTypeArgs", value_parser = humantime::parse_duration)]
     timeout: Option<Duration>,
     /// Consecutive failures that make an instance unhealthy [default: 3, or 1 if the connection is
-    /// rejected]
+    /// refused]
     #[arg(long, requires = "CheckTypeArgs")]
     failure_threshold: Option<u32>,
     /// Consecutive successes that make an instance healthy again [default: 3]

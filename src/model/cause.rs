@@ -25,6 +25,8 @@ pub enum CloseReason {
     /// The client did not set up the connection in time.
     NeverSetUp,
     /// The set-up was rejected.
+    // The flight recorder and other nodes know it by this name.
+    #[serde(rename = "Refused")]
     Rejected,
     /// The permissions of the user changed.
     PermissionsChanged,

@@ -131,7 +131,7 @@ impl<R: Record> Job<R> {
 }
 
 impl<R: Record> WriteQueue<R> {
-    /// Creates a queue and starts its thread. Fails if the system rejects another thread.
+    /// Creates a queue and starts its thread. Fails if the system cannot start another thread.
     pub fn start(kind: QueueKind, limits: QueueLimits, sink: impl Sink<R>) -> io::Result<Self> {
         let shared = Arc::new(Shared {
             kind,

@@ -412,7 +412,7 @@ fn an_outage_after_a_change_does_not_say_that_nothing_was_changed() {
 }
 
 #[test]
-fn a_rollback_without_a_revision_restores_the_previous_version() {
+fn a_rollback_without_a_revision_restores_the_previous_content() {
     let (data, node) = start(&[]);
     let run = |words: &str| run(&node.address, words);
     let set = |content: &str, options: &str| {
@@ -422,11 +422,12 @@ fn a_rollback_without_a_revision_restores_the_previous_version() {
     };
 
     set("one", "-g g");
-    assert_fails(run("config rollback a -g g"), "no previous version");
+    assert_fails(run("config rollback a -g g"), "no previous content");
     assert_fails(run("config rollback a"), "there is no config");
 
-    // Versions of gray releases are not candidates.
+    // Gray releases, and versions with the same content, are not candidates.
     set("two", "-g g");
+    set("two", "-g g --description new");
     set("gray", "-g g --gray-tag blue");
     set("grayer", "-g g --gray-tag blue");
     for expected in ["one", "two"] {
@@ -465,6 +466,14 @@ fn only_running_gray_releases_are_listed() {
         outcome(&node.address, "config gray list plain"),
         (0, json!({"grayReleases": []}))
     );
+
+    run(
+        &node.address,
+        &format!("config set new {file} --gray-tag red"),
+    )
+    .unwrap();
+    let listed = run(&node.address, "config gray list new").unwrap();
+    assert!(listed.contains("red"), "{listed}");
 }
 
 #[test]
@@ -476,11 +485,15 @@ fn a_drain_without_a_service_covers_all_services_at_the_address() {
     run("instance register orders 127.0.0.5:80 -g shop").unwrap();
 
     // A group must not seem to narrow the drain.
-    assert_fails(run("instance drain 127.0.0.5:80 -g shop"), "<SERVICE>");
+    assert_fails(run("instance drain 127.0.0.5:80 -g shop"), "required");
+    assert_fails(
+        run("instance drain 127.0.0.5:80 127.0.0.6:80 --ignore-not-found"),
+        "one address",
+    );
     assert_fails(run("instance drain cart"), "IP:PORT");
     assert_eq!(count_drained(), 0);
 
-    run("instance drain cart 127.0.0.5:80").unwrap();
+    run("instance drain cart -n public 127.0.0.5:80").unwrap();
     assert_eq!(count_drained(), 1);
     run("instance drain 127.0.0.5:80").unwrap();
     assert_eq!(count_drained(), 2);
@@ -501,7 +514,7 @@ fn hosts_in_maintenance_are_listed() {
     run("host enable 127.0.0.5");
     assert_eq!(
         outcome(&node.address, "host list"),
-        (0, json!({"hosts": []}))
+        (0, json!({"hosts": [], "truncated": false}))
     );
 }
 
@@ -541,6 +554,11 @@ fn the_usual_verbs_of_other_tools_work_too() {
         "config restore missing --revision 1",
         4,
         "config-not-found",
+    );
+
+    assert_fails(
+        run(&node.address, "cluster restore file --data d"),
+        "roster backup",
     );
 
     let [by_command, by_flag] =

@@ -32,7 +32,7 @@ async fn run(data: &Path, port: u16, variables: &[(&str, &str)]) -> Result<Strin
 }
 
 #[tokio::test]
-async fn an_empty_node_rejects_to_become_a_separate_registry() {
+async fn an_empty_node_refuses_to_become_a_separate_registry() {
     let data = tempfile::tempdir().expect("a directory");
     // The directory stays the same, because a container is restarted after each failure.
     for variables in [

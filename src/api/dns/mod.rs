@@ -224,7 +224,7 @@ impl Responder {
                 "empty",
                 "unknown-name",
                 "unavailable",
-                "rejected",
+                "refused",
                 "invalid",
             ]
             .map(count),

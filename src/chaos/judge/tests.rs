@@ -216,7 +216,7 @@ fn the_heartbeat_lease_needs_a_fault_and_has_an_end() {
 }
 
 #[test]
-fn a_long_cut_exemptions_gaps_only_in_the_lists_of_the_cut_off_node() {
+fn a_long_cut_allows_gaps_only_in_the_lists_of_the_cut_off_node() {
     let of_owner = history(&[(1, Effect::CutOff, 100.0, 500.0)]);
     assert_broken(&of_owner, absence(135.0), Promise::Discoverable);
     assert_broken(&of_owner, absence(400.0), Promise::Discoverable);

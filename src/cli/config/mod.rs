@@ -80,7 +80,7 @@ pub(super) enum ConfigCommand {
         missing: IgnoreNotFound,
     },
     /// List the configs of a namespace.
-    List(ConfigFilter),
+    List(ListConfigsArgs),
     /// List the versions of a config and its gray releases.
     History(ConfigArgs),
     /// Compare two versions of a config.
@@ -100,7 +100,8 @@ pub(super) enum ConfigCommand {
     Rollback {
         #[command(flatten)]
         config: ConfigArgs,
-        /// The revision to restore, from `roster config history` [default: the previous version]
+        /// The revision to restore, from `roster config history` [default: the newest with
+        /// different content]
         #[arg(long)]
         revision: Option<u64>,
         #[command(flatten)]
@@ -148,7 +149,9 @@ pub(super) enum ConfigCommand {
 #[derive(Subcommand)]
 pub(super) enum GrayCommand {
     /// List the running gray releases and their clients.
-    List(ConfigFilter),
+    ///
+    /// A gray release of a config that does not exist yet is only listed if you name that config.
+    List(GrayListArgs),
     /// Publish a gray release to all clients.
     Promote {
         #[command(flatten)]
@@ -257,7 +260,7 @@ pub(super) struct GrayReleaseArgs {
 }
 
 #[derive(Args)]
-pub(super) struct ConfigFilter {
+pub(super) struct ListConfigsArgs {
     /// Only configs with this name; * is a wildcard.
     data_id: Option<String>,
     /// Only configs of this group; * is a wildcard.
@@ -280,21 +283,41 @@ pub(super) struct ConfigFilter {
     target: ApiArgs,
 }
 
-impl ConfigFilter {
-    fn params(&self) -> ConfigListParams {
-        ConfigListParams {
+#[derive(Args)]
+pub(super) struct GrayListArgs {
+    /// Only this config [default: all configs in the namespace]
+    data_id: Option<String>,
+    /// Group of the configs [default: all groups, or DEFAULT_GROUP for one config]
+    #[arg(long, short)]
+    group: Option<String>,
+    /// Namespace of the configs.
+    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
+    namespace: String,
+    #[command(flatten)]
+    target: ApiArgs,
+}
+
+impl GrayListArgs {
+    /// The named config, or else those with a gray release.
+    async fn configs(&self) -> anyhow::Result<Vec<ConfigReference>> {
+        if let Some(data_id) = &self.data_id {
+            return Ok(vec![ConfigReference {
+                namespace: (&self.namespace).into(),
+                group: self.group.as_deref().unwrap_or(DEFAULT_GROUP).into(),
+                data_id: data_id.into(),
+            }]);
+        }
+
+        let params = ConfigListParams {
             namespace: self.namespace.clone().into(),
             group: self.group.clone().into(),
-            data_id: self.data_id.clone().into(),
-            app: self.app.clone().into(),
-            tags: self.tags.clone().into(),
-            content: self
-                .containing
-                .as_ref()
-                .map(|text| format!("*{text}*"))
-                .into(),
             ..Default::default()
-        }
+        };
+        let mut list = self.target.call(endpoints::LIST_CONFIGS, &params).await?;
+        warn_if_filtered(list.filtered_by_permissions);
+        list.configs.retain(|one| !one.gray_releases.is_empty());
+        Ok(list.configs.into_iter().map(|one| one.config).collect())
     }
 }
 
@@ -319,19 +342,21 @@ impl ConfigArgs {
         confirm_absence(&self.target, result).await
     }
 
-    /// The revision before the current one, and the current MD5. For a deleted config, its last
-    /// revision and an empty MD5.
+    /// The newest revision whose content differs from the current one, and the current MD5. For a
+    /// deleted config, its last revision and an empty MD5.
     async fn previous_revision(&self) -> anyhow::Result<(u64, CompactString)> {
         let mut versions = read_history(&self.target, self.reference()).await?.versions;
         versions.retain(|entry| entry.version.gray.is_empty());
 
-        let Some(previous) = versions.iter().find(|entry| !entry.current) else {
-            let text = format!("{} has no previous version to roll back to", self.data_id);
+        let current = versions.iter().find(|entry| entry.current);
+        let md5 = current
+            .map(|entry| entry.version.md5.clone())
+            .unwrap_or_default();
+        let Some(previous) = versions.iter().find(|entry| entry.version.md5 != md5) else {
+            let text = format!("{} has no previous content to roll back to", self.data_id);
             return Err(CommandError::new(ErrorCode::Conflict, text).into());
         };
-        let current = versions.iter().find(|entry| entry.current);
-        let md5 = current.map(|entry| entry.version.md5.clone());
-        Ok((previous.version.revision, md5.unwrap_or_default()))
+        Ok((previous.version.revision, md5))
     }
 
     /// With `--wait`, counts the listeners of this config before it changes.
@@ -422,7 +447,7 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
     match command {
         ConfigCommand::Get { config, revision } => get(&config, revision).await,
         ConfigCommand::Set { args, similar } => similar.around(set(*args)).await,
-        ConfigCommand::Gray(GrayCommand::List(filter)) => list_gray_releases(filter).await,
+        ConfigCommand::Gray(GrayCommand::List(args)) => list_gray_releases(args).await,
         ConfigCommand::Gray(GrayCommand::Promote {
             args,
             force_conflicts,
@@ -638,8 +663,16 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs `roster config list`: prints the configs of a namespace that match all filters.
-async fn list(args: ConfigFilter) -> anyhow::Result<ExitCode> {
-    let params = args.params();
+async fn list(args: ListConfigsArgs) -> anyhow::Result<ExitCode> {
+    let params = ConfigListParams {
+        namespace: args.namespace.into(),
+        group: args.group.into(),
+        data_id: args.data_id.into(),
+        app: args.app.into(),
+        tags: args.tags.into(),
+        content: args.containing.map(|text| format!("*{text}*")).into(),
+        ..Default::default()
+    };
     let list = args.target.call(endpoints::LIST_CONFIGS, &params).await?;
     warn_without_quorum(&args.target).await;
     warn_if_filtered(list.filtered_by_permissions);
@@ -671,33 +704,24 @@ async fn list(args: ConfigFilter) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs `roster config gray list`: prints the running gray releases with their clients.
-async fn list_gray_releases(filter: ConfigFilter) -> anyhow::Result<ExitCode> {
-    let target = &filter.target;
-    let list = target
-        .call(endpoints::LIST_CONFIGS, &filter.params())
-        .await?;
-    warn_without_quorum(target).await;
-    warn_if_filtered(list.filtered_by_permissions);
-
+async fn list_gray_releases(args: GrayListArgs) -> anyhow::Result<ExitCode> {
+    let target = &args.target;
     let mut releases = Vec::new();
-    for config in list.configs {
-        if config.gray_releases.is_empty() {
-            continue;
-        }
-        for entry in read_history(target, config.config).await?.versions {
+    for config in args.configs().await? {
+        for entry in read_history(target, config).await?.versions {
             if entry.current && !entry.version.gray.is_empty() {
                 releases.push(entry.version);
             }
         }
     }
+    warn_without_quorum(target).await;
 
-    let names = ["NAMESPACE", "GROUP", "DATA ID", "GRAY RELEASE", "CLIENTS"];
-    let mut table = table(&[VERSION_COLUMNS, names].concat());
+    let names = ["GROUP", "DATA ID", "GRAY RELEASE", "CLIENTS"];
+    let mut table = table(&[&VERSION_COLUMNS[..], &names].concat());
     for release in &releases {
         let config = &release.config;
         let mut cells = version_cells(release);
         cells.extend(row(&[
-            &config.namespace,
             &config.group,
             &config.data_id,
             &release.gray,

@@ -46,7 +46,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         ("instance register", "address") => Reference("127.0.0.6:80", "127.0.0.6:80:80"),
         // This needs a provider, so the tests of single sign-on try it.
         (_, "identity") => Free(""),
-        (_, "dialect") => Free(""),
+        (_, "dialect" | "_ignored") => Free(""),
         ("dev restart", "node") => Free("1"),
         (_, "advertise") => Free("127.0.0.1:1"),
         (_, "weight") => Free("2"),
@@ -101,15 +101,6 @@ fn leaves(parent: &Command, path: &str, found: &mut Vec<(String, Command)>) {
     }
 }
 
-/// Whether the argument names the one service or config that its command is about.
-fn names_subject(argument: &Arg) -> bool {
-    match argument.get_id().as_str() {
-        "service" => argument.is_positional(),
-        "data_id" => argument.is_required_set(),
-        _ => false,
-    }
-}
-
 /// A command line that is right, except that `mistaken` has the value `wrong`, or is left out.
 fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option<&str>) -> String {
     let mut words = vec![path.to_owned()];
@@ -118,7 +109,7 @@ fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option
         let value = if argument.get_id() == mistaken.get_id() {
             wrong
         } else if argument.is_required_set()
-            || names_subject(argument)
+            || (path, id) == ("instance drain", "address")
             || matches!(id, "namespace" | "group" | "what")
         {
             Some(*right)
@@ -138,9 +129,9 @@ fn line(path: &str, arguments: &[(&Arg, Meaning)], mistaken: &Arg, wrong: Option
 
 /// The wrong command lines for a command, each with the texts that its error must have.
 fn mistakes(path: &str, arguments: &[(&Arg, Meaning)]) -> Vec<(String, Vec<&'static str>)> {
-    let names_one_thing = arguments
-        .iter()
-        .any(|(argument, _)| names_subject(argument));
+    let names_one_thing = arguments.iter().any(|(argument, _)| {
+        argument.is_required_set() && matches!(argument.get_id().as_str(), "service" | "data_id")
+    });
 
     let mut mistakes = Vec::new();
     for &(argument, meaning) in arguments {

@@ -62,7 +62,7 @@ def start_listener(stage, sdk, nodes, content):
 
 
 def is_dns_closed(port):
-    """Whether a query for the addresses of `orders` is rejected."""
+    """Whether a query for the addresses of `orders` is refused."""
     header = bytes.fromhex("0007 0000 0001 0000 0000 0000")
     question = b"\x06orders\x07service\x05nacos\x00" + bytes.fromhex("0001 0001")
     with socket.socket(type=socket.SOCK_DGRAM) as resolver:

@@ -107,7 +107,7 @@ async function finishTooEarly(session, oldCart) {
   await session.open("");
   await page.getByText("orders lost its only instance").first().waitFor();
   await session.open("problems");
-  await page.getByText("a revoked password or permission has disconnected providers").waitFor();
+  await page.getByText("an expired or revoked password or permission has disconnected providers").waitFor();
   await session.picture("rotation-loss");
   must((await countInstances(node, "cart")) === 1, "cart has lost its instance");
 }
