@@ -86,6 +86,12 @@ impl Deref for NodeProcess {
 }
 
 impl NodeProcess {
+    /// Waits up to [`DEADLINE`] for each response, also with the production timers. For a test that
+    /// loads the node, and never pauses it.
+    pub fn allow_slow_responses(&mut self) {
+        self.node = Node::at(self.http_port(), self.grpc_port(), DEADLINE);
+    }
+
     pub fn start(launch: Launch) -> Self {
         let (page, root) = (launch.data.with_extension("page"), launch.data.join("raft"));
         let shim = launch

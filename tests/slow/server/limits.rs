@@ -49,8 +49,9 @@ impl Scene {
             "--write-timeout",
             "20s",
         ];
-        let cluster = Cluster::launch(&[[flags, more_flags].concat().as_slice(); 3]);
-        for node in &cluster.nodes {
+        let mut cluster = Cluster::launch(&[[flags, more_flags].concat().as_slice(); 3]);
+        for node in &mut cluster.nodes {
+            node.allow_slow_responses();
             node.wait_until_ready().await;
         }
 
