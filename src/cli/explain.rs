@@ -127,7 +127,7 @@ fn describe(story: &ExplainResponse, subject: &ExplainSubject<'_>) -> String {
     if !story.events.is_empty() {
         lines.push("\nWhat happened (times are UTC):".into());
     } else if is_about_everything && story.filtered_by_permissions {
-        lines.push("Nothing happened to what you may read.".into());
+        lines.push("Nothing happened to anything that you can read.".into());
     } else if is_about_everything {
         lines.push("Nothing happened.".into());
     }

@@ -85,7 +85,7 @@ pub(super) async fn losses(namespace: &str, target: &ApiArgs) -> anyhow::Result<
     if !lines.is_empty() {
         warn_if_filtered(answer.filtered_by_permissions);
     } else if answer.filtered_by_permissions {
-        lines.push("No service that you may read has lost instances.".into());
+        lines.push("No service that you can read has lost instances.".into());
     } else {
         lines.push("No service has lost instances.".into());
     }

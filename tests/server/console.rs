@@ -308,8 +308,7 @@ async fn doctor_finds_an_instance_that_flaps() {
         node.ok("DELETE", target).await;
     }
     let found = findings("en").await;
-    let expected = "10.0.0.1:80 of orders in group DEFAULT_GROUP of namespace public comes and \
-                    goes all the time";
+    let expected = "10.0.0.1:80 of orders in group DEFAULT_GROUP of namespace public is flapping";
     assert_eq!(
         (&found[0]["kind"], &found[0]["message"]),
         (&json!("flapping"), &json!(expected)),

@@ -276,7 +276,7 @@ async fn doctor_names_different_auth_settings_and_wrong_certificates_first() {
             .await
             .1
             .to_string()
-            .contains("the new certificate for nodes is rejected")
+            .contains("the new certificate for nodes was rejected")
     })
     .await;
 }

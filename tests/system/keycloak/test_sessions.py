@@ -67,7 +67,9 @@ def test_a_client_is_cut_off_by_a_revocation_or_a_lost_group_but_not_by_expiry(s
     node.command("user", "revoke", account.identity)
     wait_until(lambda: not is_listed(node), START, "the removal")
     client.is_refused("update 2", START)
-    assert re.search(f"service-account-{account.name} +revoked", node.command("user", "list", "--external"))
+    assert re.search(
+        f"service-account-{account.name} +revoked", node.command("user", "list", "--external")
+    )
 
     node.command("user", "restore", account.identity)
     wait_until(lambda: is_listed(node), LIFESPAN + START, "the return with a new token")
@@ -90,7 +92,9 @@ def test_a_client_whose_password_has_expired_is_named_and_not_moved(stage, realm
 
     as_admin(node, "/nacos/v2/core/loader/reloadCurrent?count=0")
     client.is_quiet(5)
-    assert re.search("active +shop +1 ", node.command("user", "list", "--external")), "it has reconnected"
+    assert re.search("active +shop +1 ", node.command("user", "list", "--external")), (
+        "it has reconnected"
+    )
     assert is_listed(node)
 
 

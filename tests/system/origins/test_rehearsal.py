@@ -45,7 +45,9 @@ class Migration:
         """Runs a subcommand of `roster migrate` that connects to the source."""
         flags = ["--source-ca", self.source.entry.files / "ca.pem", "--retain-missing", "5s"]
         login = f"{ADMIN}:{password}"
-        self.target.run("migrate", command, *self.source.urls, *flags, login=login, rejection=rejection)
+        self.target.run(
+            "migrate", command, *self.source.urls, *flags, login=login, rejection=rejection
+        )
 
     def start(self):
         with self.complete_lists():
