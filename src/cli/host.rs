@@ -6,7 +6,8 @@ use clap::{Args, Subcommand};
 use roster_model::limits::MAINTENANCE_MILLIS;
 use roster_process::terminal::say;
 use roster_schema::{
-    DisabledListParams, ErrorCode, HostDrainRequest, HostMaintenance, HostParams, endpoints,
+    DisabledList, DisabledListParams, ErrorCode, HostDrainRequest, HostMaintenance, HostParams,
+    endpoints,
 };
 use serde_json::json;
 
@@ -104,13 +105,7 @@ pub(super) async fn run(command: HostCommand) -> anyhow::Result<ExitCode> {
 
 /// Runs `roster host list`.
 async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let params = DisabledListParams {
-        namespace: namespace.into(),
-        ..Default::default()
-    };
-    let list = target
-        .call(endpoints::LIST_DISABLED_INSTANCES, &params)
-        .await?;
+    let list = fetch_disabled(namespace, target).await?;
     if list.truncated {
         say(format_args!(
             "The list may be incomplete. Try one namespace, with --namespace."
@@ -118,6 +113,20 @@ async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     }
     let json = json!({"hosts": list.hosts, "truncated": list.truncated});
     target.report(&json, &format_hosts(&list.hosts))
+}
+
+/// Fetches the hosts in maintenance and the disabled instances of a namespace, or of all for `*`.
+pub(super) async fn fetch_disabled(
+    namespace: &str,
+    target: &ApiArgs,
+) -> anyhow::Result<DisabledList> {
+    let params = DisabledListParams {
+        namespace: namespace.into(),
+        ..Default::default()
+    };
+    target
+        .call(endpoints::LIST_DISABLED_INSTANCES, &params)
+        .await
 }
 
 /// A table of hosts in maintenance.

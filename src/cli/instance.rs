@@ -6,10 +6,9 @@ use clap::{Args, Subcommand};
 use roster_model::{ClusterFilter, HostPort, numeric_order};
 use roster_process::terminal::say;
 use roster_schema::{
-    DeregistrationParams, DisabledListParams, ErrorCode, InstanceDetail, InstanceList,
-    InstanceListParams, InstancePageParams, OverridableValues, OverrideRequest, OverrideResponse,
-    RegistrationRequest, ServiceInstance, ServiceName, ServiceReference, ServiceSearchParams,
-    endpoints,
+    DeregistrationParams, ErrorCode, InstanceDetail, InstanceList, InstanceListParams,
+    InstancePageParams, OverridableValues, OverrideRequest, OverrideResponse, RegistrationRequest,
+    ServiceInstance, ServiceName, ServiceReference, ServiceSearchParams, endpoints,
 };
 use serde::Serialize;
 
@@ -332,13 +331,7 @@ fn disabled_state(in_maintenance: bool, drained: bool) -> &'static str {
 /// Prints the hosts in maintenance and the instances that clients do not get, of a namespace or of
 /// all for `*`.
 async fn list_disabled(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
-    let params = DisabledListParams {
-        namespace: namespace.into(),
-        ..Default::default()
-    };
-    let list = target
-        .call(endpoints::LIST_DISABLED_INSTANCES, &params)
-        .await?;
+    let list = host::fetch_disabled(namespace, target).await?;
 
     let mut instances = table(&[
         "NAMESPACE",

@@ -14,9 +14,9 @@ use roster_model::{ADMIN_ROLE, FIRST_ADMIN, limits};
 use roster_process::terminal::say;
 use roster_process::{login_of_commands, terminal::print};
 use roster_schema::{
-    CreateUserRequest, DeleteUserParams, ErrorCode, NoInput, PasswordRequest, PermissionResponse,
-    RemovePermissionParams, RemoveRoleParams, RoleAssignment, RolePermission, TokenKeyRequest,
-    endpoints,
+    AccountList, CreateUserRequest, DeleteUserParams, ErrorCode, NoInput, PasswordRequest,
+    PermissionResponse, RemovePermissionParams, RemoveRoleParams, RoleAssignment, RolePermission,
+    TokenKeyRequest, endpoints,
 };
 use serde_json::json;
 use tokio::time::{sleep, timeout};
@@ -526,8 +526,9 @@ pub(super) async fn run_role(command: RoleCommand) -> anyhow::Result<ExitCode> {
             target,
             similar,
         } => {
+            let accounts = target.call(endpoints::LIST_ACCOUNTS, &NoInput).await?;
             similar
-                .around(assign_role(&role, &user, &plan, &target))
+                .around(assign_role(&accounts, &role, &user, &plan, &target))
                 .await
         }
         RoleCommand::Unassign {
@@ -565,11 +566,12 @@ async fn create_role(
             format!("the role {role} already exists; use `roster role assign` to add a user");
         return Err(CommandError::new(ErrorCode::Conflict, text).into());
     }
-    assign_role(role, user, plan, target).await
+    assign_role(&accounts, role, user, plan, target).await
 }
 
 /// Gives a role to a user, and says if that creates the role or grants nothing.
 async fn assign_role(
+    accounts: &AccountList,
     role: &str,
     user: &str,
     plan: &PlanArgs,
@@ -579,7 +581,6 @@ async fn assign_role(
         role: role.into(),
         user: user.into(),
     };
-    let accounts = target.call(endpoints::LIST_ACCOUNTS, &NoInput).await?;
     let call = plan.call(target, endpoints::ADD_ROLE, &request);
     let Some(answer) = call.await? else {
         return Ok(ExitCode::SUCCESS);
