@@ -7,7 +7,7 @@ use argon2::{
     password_hash::{PasswordHasher, PasswordVerifier, phc::PasswordHash},
 };
 use compact_str::CompactString;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, FutureExt, Shared, TryFutureExt};
 use parking_lot::Mutex;
 use ring::hmac;
 use roster_model::limits;
@@ -15,7 +15,7 @@ use roster_runtime::{
     FairPermit, FairQueue, KeyedLock, QuotaKey, admission::Admission, metrics::names,
 };
 use thiserror::Error;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, error::Elapsed, timeout, timeout_at};
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.
 pub const PASSWORD_BYTES: usize = 72;
@@ -69,6 +69,9 @@ pub fn check_new_password(password: &str) -> Result<(), PasswordError> {
 /// Identifies a login and the hash that it was checked against.
 type LoginDigest = [u8; 32];
 
+/// A check that has started. Any number of callers can wait for its result.
+type Check = Shared<BoxFuture<'static, Result<bool, PasswordError>>>;
+
 /// Checks passwords, and remembers the results. The Node SDK sends its password with each request,
 /// and a check takes tens of milliseconds of CPU time.
 ///
@@ -79,8 +82,10 @@ pub(crate) struct Passwords {
     /// can be guessed offline.
     key: hmac::Key,
     checked: Arc<Mutex<HashMap<LoginDigest, bool>>>,
-    /// One password is checked at a time. Addresses are scheduled fairly, and within an address the
-    /// names of users do.
+    /// The check that started last. It may still be running.
+    latest: Mutex<Option<(LoginDigest, Check)>>,
+    /// One password is checked at a time. Addresses are scheduled fairly, and so are the user names
+    /// within an address.
     queue: FairQueue,
     admission: Arc<Admission>,
     names: KeyedLock<(IpAddr, CompactString)>,
@@ -95,6 +100,7 @@ impl Passwords {
             key,
             admission,
             checked: Arc::default(),
+            latest: Mutex::default(),
             queue: FairQueue::default(),
             names: KeyedLock::default(),
         }
@@ -104,7 +110,7 @@ impl Passwords {
     /// as long and fails.
     ///
     /// Results are cached, and other checks run one at a time because hashing is slow. Fails with
-    /// `Busy` if the permit is not granted in time.
+    /// `Busy` if the permit is not granted in time, unless the same login is being checked.
     pub(crate) async fn check(
         &self,
         from: IpAddr,
@@ -116,30 +122,28 @@ impl Passwords {
             return Ok(false);
         }
         let fingerprint = self.fingerprint([hash.unwrap_or(DUMMY_HASH), user, password]);
-        if let Some(is_right) = self.remembered(&fingerprint) {
+        if let Some(is_right) = self.known_result(&fingerprint).await {
             return Ok(is_right);
         }
 
-        // First queue: the logins with this name from this address.
+        // After a restart many clients send the same password at the same time. One check is enough
+        // for all of them, so each looks for a result again when it leaves a queue, even by a
+        // timeout. The first queue has the logins with this name from this address.
         let deadline = Instant::now() + QUEUE_TIMEOUT;
-        let _name = timeout_at(deadline, self.names.lock((from, user.into())))
-            .await
-            .map_err(|_| throttled())?;
-        // After a restart many clients send the same password at the same time. The first check is
-        // enough for all of them, so those behind it in either queue look for its result again.
-        if let Some(is_right) = self.remembered(&fingerprint) {
+        let name = timeout_at(deadline, self.names.lock((from, user.into()))).await;
+        if let Some(is_right) = self.known_result(&fingerprint).await {
+            return Ok(is_right);
+        }
+        let _name = name.map_err(throttled)?;
+
+        // The second queue has all addresses.
+        let quota_key = QuotaKey::Anonymous(from.into());
+        let permit = timeout_at(deadline, self.queue.acquire(quota_key)).await;
+        if let Some(is_right) = self.known_result(&fingerprint).await {
             return Ok(is_right);
         }
 
-        // Second queue: all addresses. A timeout here counts only if the result is still unknown.
-        let permit = self
-            .acquire(QuotaKey::Anonymous(from.into()), deadline)
-            .await;
-        if let Some(is_right) = self.remembered(&fingerprint) {
-            return Ok(is_right);
-        }
-
-        self.hash_and_compare(permit?, fingerprint, password, hash)
+        self.hash_and_compare(permit.map_err(throttled)?, fingerprint, password, hash)
             .await
     }
 
@@ -150,14 +154,14 @@ impl Passwords {
         fingerprint: LoginDigest,
         password: &str,
         hash: Option<&str>,
-    ) -> BoxFuture<'static, Result<bool, PasswordError>> {
+    ) -> Check {
         let user_exists = hash.is_some();
         let hash = hash.unwrap_or(DUMMY_HASH).to_owned();
         let password = password.to_owned();
         let admission = self.admission.clone();
         let checked = self.checked.clone();
 
-        Box::pin(off_thread(move || {
+        let check = off_thread(move || {
             // The hash comes first, so that an unknown user takes just as long.
             let began = Instant::now();
             let is_right = matches_hash(&password, &hash) && user_exists;
@@ -172,7 +176,10 @@ impl Passwords {
                 throttle(&admission, permit, began.elapsed());
             }
             is_right
-        }))
+        });
+        let check = check.boxed().shared();
+        *self.latest.lock() = Some((fingerprint, check.clone()));
+        check
     }
 
     /// Hashes a new password on a blocking thread, when the quota key `by` has its permit. Fails
@@ -185,7 +192,9 @@ impl Passwords {
     ) -> BoxFuture<'a, Result<String, PasswordError>> {
         Box::pin(async move {
             let password = password.to_owned();
-            let permit = self.acquire(by, Instant::now() + QUEUE_TIMEOUT).await?;
+            let permit = timeout(QUEUE_TIMEOUT, self.queue.acquire(by))
+                .await
+                .map_err(throttled)?;
             let admission = self.admission.clone();
             off_thread(move || {
                 let began = Instant::now();
@@ -209,26 +218,20 @@ impl Passwords {
         std::array::from_fn(|at| tag.as_ref()[at])
     }
 
-    /// Whether an earlier check found this password right. `None` if no result is cached.
-    fn remembered(&self, fingerprint: &LoginDigest) -> Option<bool> {
-        self.checked.lock().get(fingerprint).copied()
-    }
-
-    /// Waits for the exclusive permit to compute a password hash. Fails with `Busy` at the
-    /// deadline.
-    async fn acquire(
-        &self,
-        quota_key: QuotaKey,
-        deadline: Instant,
-    ) -> Result<FairPermit, PasswordError> {
-        timeout_at(deadline, self.queue.acquire(quota_key))
-            .await
-            .map_err(|_| throttled())
+    /// The result of an earlier check of this login. Waits if that check is still running.
+    async fn known_result(&self, fingerprint: &LoginDigest) -> Option<bool> {
+        // Read before the cache: a check caches its result before the next one replaces it here.
+        let latest = self.latest.lock().clone();
+        if let Some(is_right) = self.checked.lock().get(fingerprint) {
+            return Some(*is_right);
+        }
+        let (_, check) = latest.filter(|(login, _)| login == fingerprint)?;
+        check.await.ok()
     }
 }
 
 /// Counts a check that has not got its permit in time, and returns its error.
-fn throttled() -> PasswordError {
+fn throttled(_: Elapsed) -> PasswordError {
     metrics::counter!(names::REJECTED_MESSAGES, "budget" => "passwords").increment(1);
     PasswordError::Busy
 }
@@ -257,14 +260,12 @@ fn throttle(admission: &Admission, permit: FairPermit, took: Duration) {
     }
 }
 
-/// Runs a hash function on a blocking thread. `work` owns the [`FairPermit`], so the permit lasts
+/// Starts a hash function on a blocking thread. `work` owns the [`FairPermit`], so the permit lasts
 /// even if the caller stops waiting.
-async fn off_thread<T: Send + 'static>(
+fn off_thread<T: Send + 'static>(
     work: impl FnOnce() -> T + Send + 'static,
-) -> Result<T, PasswordError> {
-    tokio::task::spawn_blocking(work)
-        .await
-        .map_err(|panic| PasswordError::System(panic.to_string()))
+) -> impl Future<Output = Result<T, PasswordError>> {
+    tokio::task::spawn_blocking(work).map_err(|panic| PasswordError::System(panic.to_string()))
 }
 
 /// Hashes a password with Argon2 and a random salt, which blocks for tens of milliseconds. Fails if
@@ -362,26 +363,26 @@ mod tests {
         assert_ne!(hash, other, "each hash has its own salt");
     }
 
-    #[tokio::test]
-    async fn many_clients_with_the_same_password_need_one_check() {
-        let passwords = Arc::new(Passwords::new(&[1; 32], Arc::default()));
-        let hash = passwords
-            .hash(QuotaKey::Address(HERE.into()), "pass")
-            .await
-            .expect("hashed");
-        // If each were checked, most of them would time out.
-        let mut checks = tokio::task::JoinSet::new();
-        for _ in 0..500 {
-            let (passwords, hash) = (passwords.clone(), hash.clone());
-            checks.spawn(async move { passwords.check(HERE, "ann", "pass", Some(&hash)).await });
-        }
-        assert!(
-            checks
-                .join_all()
-                .await
-                .iter()
-                .all(|checked| *checked == Ok(true))
-        );
+    #[tokio::test(start_paused = true)]
+    async fn clients_with_the_same_password_share_a_check_that_outlasts_the_queue_timeout() {
+        let passwords = Passwords::new(&[1; 32], Arc::default());
+        let hash = hash_password("pass").expect("hashed");
+        let login = |number: u8| {
+            let from = IpAddr::from([127, 0, 0, number % 3]);
+            passwords.check(from, "ann", "pass", Some(&hash))
+        };
+
+        // All logins are queued before the first one gets the permit.
+        let permit = passwords
+            .queue
+            .acquire(QuotaKey::Address(HERE.into()))
+            .await;
+        let mut logins = futures_util::future::join_all((0..30).map(login));
+        assert!((&mut logins).now_or_never().is_none());
+        drop(permit);
+
+        let (results, ()) = tokio::join!(biased; logins, tokio::time::advance(2 * QUEUE_TIMEOUT));
+        assert_eq!(results, vec![Ok(true); 30]);
     }
 
     #[tokio::test]
