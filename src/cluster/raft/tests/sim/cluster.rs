@@ -21,7 +21,7 @@ use super::{
     sockets::Block,
     trace::Trace,
 };
-use crate::raft::store::AppliedState;
+use crate::raft::{group::Group, store::AppliedState};
 
 /// Time passes in ticks. Messages arrive only between ticks, and each tick costs real time.
 pub(super) const FINE_TICK: Duration = Duration::from_millis(1);
@@ -207,9 +207,14 @@ impl Cluster {
 
     /// The state that a running node shows.
     pub(super) fn applied_state(&self, node: usize) -> AppliedState {
-        let group = self.machines[node].lock().group.upgrade();
-        let applied = group.expect("the node runs").applied();
+        let applied = self.machines[node].lock().with_group(Group::applied);
+        let applied = applied.expect("the node runs");
         applied.expect("the node has read its store").current()
+    }
+
+    /// Whether a node runs, and a condition holds for its group.
+    pub(super) fn holds_at(&self, node: usize, condition: impl FnOnce(&Group) -> bool) -> bool {
+        self.machines[node].lock().with_group(condition) == Some(true)
     }
 
     /// Tells the invariants that a node gets a cause for this fence.
@@ -231,7 +236,7 @@ impl Cluster {
         let mut machine = self.machines[node].lock();
         machine.requests = None;
         assert!(
-            machine.group.upgrade().is_none(),
+            machine.with_group(|_| ()).is_none(),
             "nothing of {name} is left"
         );
 

@@ -92,14 +92,12 @@ fn a_leader_that_rejects_only_one_follower_stays() {
         let follower = (leader + distance) % 3;
 
         cluster.part(&[leader], &[follower]);
-        let group = cluster.machines[follower]
-            .lock()
-            .group
-            .upgrade()
-            .expect("runs");
-        for pool in [&group.clients, &*group.control] {
-            pool.retain(|_| false);
-        }
+        let disconnected = cluster.machines[follower].lock().with_group(|group| {
+            for pool in [&group.clients, &*group.control] {
+                pool.retain(|_| false);
+            }
+        });
+        disconnected.expect("the node runs");
 
         assert_eq!(elections_under_writes(&mut cluster, follower), 0);
     }
@@ -228,8 +226,7 @@ fn a_follower_whose_disk_hangs_stays_current_and_stores_everything_later() {
 
     drop(hang);
     cluster.until("it no longer reads ahead", BOUND, |cluster| {
-        let group = cluster.machines[follower].lock().group.upgrade();
-        group.is_some_and(|group| !group.is_read_replica())
+        cluster.holds_at(follower, |group| !group.is_read_replica())
     });
     let shown = cluster.seen[follower].applied;
     for node in ALL {

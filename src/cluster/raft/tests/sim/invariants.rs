@@ -15,7 +15,10 @@ use roster_engine::serving::{Access, DataState, Fence, RaftFacts, ServingPolicy}
 use roster_model::{ClusterVersion, StoreState};
 
 use super::{machine::Machine, trace::Trace};
-use crate::raft::{error::NotRunning, group::RunningRaft};
+use crate::raft::{
+    error::NotRunning,
+    group::{Group, RunningRaft},
+};
 
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -74,13 +77,14 @@ struct Obligations {
 }
 
 fn observe(machine: &Machine) -> NodeState {
-    let Some(group) = machine.group.upgrade() else {
-        return NodeState {
-            part: "down",
-            ..NodeState::default()
-        };
-    };
+    let seen = machine.with_group(|group| observe_running(machine, group));
+    seen.unwrap_or_else(|| NodeState {
+        part: "down",
+        ..NodeState::default()
+    })
+}
 
+fn observe_running(machine: &Machine, group: &Group) -> NodeState {
     let (facts, policy) = (group.diagnosis.facts(), group.runtime.policy());
     check_fences(machine, &facts);
     check_policy(&machine.name, &facts, &policy);

@@ -15,7 +15,7 @@ use super::{
     requests::{Answer, Request},
     sockets::Block,
 };
-use crate::raft::GroupProblem;
+use crate::raft::{GroupProblem, group::Group};
 
 const BOUND: Duration = Duration::from_secs(40);
 /// Writes resume within this time, if a quorum is connected.
@@ -271,8 +271,8 @@ fn an_evicted_non_voter_that_can_still_dial_stays_current_and_is_reported() {
     let node = add_non_voter(&mut cluster);
     assert_is_non_voter(&mut cluster, node, 3);
     let reports_it = |cluster: &Cluster, at: usize| {
-        let group = cluster.machines[at].lock().group.upgrade();
-        let problems = group.expect("the node runs").status().problems;
+        let status = cluster.machines[at].lock().with_group(Group::status);
+        let problems = status.expect("the node runs").problems;
         matches!(problems[..], [GroupProblem::Evicted(_)])
     };
 

@@ -69,7 +69,7 @@ pub(super) struct Machine {
     pub(super) clock_off: Arc<AtomicI64>,
     /// Where callers send their requests. None while the node does not run.
     pub(super) requests: Option<mpsc::Sender<Call>>,
-    pub(super) group: Weak<Group>,
+    group: Weak<Group>,
     /// The fences for which a test has given a cause. Any other is a false alarm.
     pub(super) expected_fences: BTreeSet<Fence>,
     /// Whether a test has given it another history than that of the other machines.
@@ -176,6 +176,16 @@ impl Machine {
             runs_distro: false,
             has_evacuated: false,
         }
+    }
+
+    /// Calls `inspect` with the group of the node. `None` if the node does not run.
+    ///
+    /// The call sees the simulated clock. Outside of the node's runtime, Tokio would measure ages
+    /// with the real one, and a test would fail on a slow machine.
+    pub(super) fn with_group<T>(&self, inspect: impl FnOnce(&Group) -> T) -> Option<T> {
+        let group = self.group.upgrade()?;
+        let _simulated_time = group.workers.enter();
+        Some(inspect(&group))
     }
 
     /// Empties the disk and the directory.

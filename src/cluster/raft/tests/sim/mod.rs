@@ -88,10 +88,9 @@ fn nodes_whose_disks_need_three_seconds_for_their_identity_become_members() {
         Duration::from_secs(30),
         |cluster| {
             // The founding outlasts the usual wait for a leader, but nobody may give up on it.
-            for (machine, seen) in cluster.machines.iter().zip(&cluster.seen) {
-                let group = machine.lock().group.upgrade();
+            for (node, seen) in cluster.seen.iter().enumerate() {
                 let serves =
-                    group.is_some_and(|group| group.runtime.policy().persistent.is_served());
+                    cluster.holds_at(node, |group| group.runtime.policy().persistent.is_served());
                 assert!(!serves || seen.leader.is_some(), "{seen:?}");
             }
             faults::is_whole(cluster, &[0, 1, 2])
@@ -144,11 +143,9 @@ fn a_joining_node_with_a_slow_disk_does_not_answer_before_it_has_data() {
     let joining = cluster.join(vec![machine::address("n1")]);
     cluster.pass(Duration::from_secs(1));
     cluster.until("it answers", Duration::from_secs(60), |cluster| {
-        cluster.machines[joining]
-            .lock()
-            .group
-            .upgrade()
-            .is_some_and(|group| group.runtime.policy().persistent.is_served())
+        cluster.holds_at(joining, |group| {
+            group.runtime.policy().persistent.is_served()
+        })
     });
     cluster.pass(Duration::from_millis(10));
     assert_ne!(cluster.seen[joining].applied, 0);

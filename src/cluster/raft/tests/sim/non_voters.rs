@@ -39,13 +39,12 @@ pub(super) fn add_non_voter(cluster: &mut Cluster) -> usize {
 /// vote.
 pub(super) fn assert_is_non_voter(cluster: &mut Cluster, node: usize, voters: usize) {
     cluster.until("it serves as a non-voter", BOUND, |cluster| {
-        let Some(group) = cluster.machines[node].lock().group.upgrade() else {
-            return false;
-        };
-        group
-            .running()
-            .is_ok_and(|running| running.has_joined() && !running.is_voter())
-            && group.runtime.policy().persistent.is_served()
+        cluster.holds_at(node, |group| {
+            group
+                .running()
+                .is_ok_and(|running| running.has_joined() && !running.is_voter())
+                && group.runtime.policy().persistent.is_served()
+        })
     });
     cluster.pass(Duration::from_secs(3));
     assert_eq!(

@@ -57,17 +57,17 @@ fn assert_stays(cluster: &mut Cluster, why: &str) {
 fn a_new_cluster_has_its_version_before_a_node_is_ready() {
     for (seed, size) in [(1, 1), (2, 3), (3, 5)] {
         Cluster::new(seed, size).until("all are ready", BOUND, |cluster| {
-            let groups = cluster
-                .machines
-                .iter()
-                .filter_map(|machine| machine.lock().group.upgrade());
-            let ready = groups
-                .filter(|group| group.runtime.policy().persistent.is_served())
-                .filter_map(|group| group.running().ok());
-            ready
-                .inspect(|running| assert_eq!(running.shared.version(), OLD))
-                .count()
-                == size
+            let ready = (0..size).filter(|node| {
+                cluster.holds_at(*node, |group| {
+                    let Ok(running) = group.running() else {
+                        return false;
+                    };
+                    let serves = group.runtime.policy().persistent.is_served();
+                    assert!(!serves || running.shared.version() == OLD);
+                    serves
+                })
+            });
+            ready.count() == size
         });
     }
 }
@@ -162,14 +162,10 @@ fn an_old_binary_takes_no_part_after_the_raise() {
     );
 
     let must_stop = |cluster: &Cluster, node: usize| {
-        cluster.machines[node]
-            .lock()
-            .group
-            .upgrade()
-            .is_some_and(|group| {
-                let exit = group.diagnosis.exit().get();
-                matches!(exit, Some(crate::raft::GroupExit::BinaryTooOld(_)))
-            })
+        cluster.holds_at(node, |group| {
+            let exit = group.diagnosis.exit().get();
+            matches!(exit, Some(crate::raft::GroupExit::BinaryTooOld(_)))
+        })
     };
     assert!(must_stop(&cluster, joiner) && !must_stop(&cluster, 2));
 
