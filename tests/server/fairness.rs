@@ -311,9 +311,9 @@ async fn a_fleet_with_long_polls_fits_and_outlasts_rejected_polls_and_idle_conne
 #[tokio::test]
 async fn an_admin_whose_streams_are_at_their_limit_gets_a_backup() {
     let (node, admin, _) = start().await;
-    let mut flood = Flood::of(node.http_port(), &OpenRequest::long_poll(&admin), 100).await;
+    // About 160 long polls fit.
+    let _polls = Flood::of(node.http_port(), &OpenRequest::long_poll(&admin), 200).await;
     eventually("the streams are at their limit", async || {
-        flood.send(&OpenRequest::long_poll(&admin));
         usage(&node, "stream-memory").await > 0.985
     })
     .await;
