@@ -181,7 +181,7 @@ spec:
             app.kubernetes.io/instance: roster
       containers:
       - name: roster
-        image: roster:1.0.0-rc.2
+        image: roster:1.0.0-rc.3
         imagePullPolicy: IfNotPresent
         env:
         - name: POD_NAME
