@@ -117,7 +117,7 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations:
-      summary: "the cluster survives no further failure"
+      summary: "the cluster cannot tolerate another node failure"
       description: Restart no healthy voter. roster status shows what to repair.
   - alert: RosterStoreStalled
     expr: avg_over_time(roster_node_health{state="store-stalled"}[2m]) > 0.5

@@ -80,7 +80,7 @@ impl FirstAdmin {
                 // A log that is not a terminal is kept, and many people read it.
                 password = io::stderr().is_terminal().then_some(password),
                 file = %file.display(),
-                "created the first admin; the file has its password"
+                "created the first admin, and wrote its password to a file"
             );
         } else {
             fs::remove_file(&file).await?;

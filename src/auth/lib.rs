@@ -129,9 +129,7 @@ pub enum Credentials<'a> {
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum AuthError {
     /// The request has no token, or the user or the password is wrong.
-    #[error(
-        "user not found! Set the user name and the password in the configuration of the client."
-    )]
+    #[error("user not found! The credentials are missing, or the user name or password is wrong.")]
     NoLogin,
     /// The token is invalid. The client must log in again.
     #[error(transparent)]

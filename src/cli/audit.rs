@@ -121,7 +121,7 @@ pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
         "USER",
         "FROM",
         "OPERATION",
-        "FOR",
+        "RESOURCE",
         "STATUS",
         "CHANGE",
     ]);

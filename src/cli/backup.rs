@@ -170,7 +170,7 @@ async fn make_backup(args: &BackupArgs) -> anyhow::Result<()> {
 /// Prints the name and the size of a new backup.
 fn report_saved(target: &ApiArgs, file: &Path, backup: &DownloadedFile) -> anyhow::Result<()> {
     let json = serde_json::json!({"file": file.to_string_lossy(), "bytes": backup.bytes});
-    let text = format!("{} bytes in {}", backup.bytes, file.display());
+    let text = format!("wrote {} ({} bytes)", file.display(), backup.bytes);
     target.report(&json, &text).map(drop)
 }
 

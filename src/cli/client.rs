@@ -167,21 +167,17 @@ fn rejection_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
 /// advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
 pub(super) fn rejected(rejection: ErrorResponse) -> anyhow::Error {
     let message = &rejection.message;
-    let has_login_variable = login_of_commands().is_some();
+    let login = login_of_commands();
+    let has_login_variable = login.is_some();
     let text = match rejection.reason {
-        ErrorCode::NotLoggedIn if !has_login_variable => {
-            "this node requires credentials: run `roster login`, or set ROSTER_LOGIN to \
-             user:password"
-                .to_owned()
-        }
-        ErrorCode::NotLoggedIn => "the user or the password in ROSTER_LOGIN is \
-                                   wrong; `roster user reset-admin` replaces a lost one"
-            .to_owned(),
+        ErrorCode::NotLoggedIn => advise_on_login(login).to_owned(),
         ErrorCode::TokenExpired | ErrorCode::TokenInvalid if !has_login_variable => {
             format!("{message} Run `roster login` again")
         }
         ErrorCode::PermissionDenied if has_login_variable => {
-            format!("{message} Set ROSTER_LOGIN to a user who has it")
+            format!(
+                "{message} Grant it with `roster role grant`, or set ROSTER_LOGIN to another user"
+            )
         }
         ErrorCode::OldPasswordWrong => {
             format!("{message}: set ROSTER_LOGIN to user:password for this command")
@@ -200,6 +196,22 @@ pub(super) fn rejected(rejection: ErrorResponse) -> anyhow::Error {
         response: rejection,
         text,
     })
+}
+
+/// What to do after the node has rejected the user and the password in `login`, or their absence.
+fn advise_on_login(login: Option<(String, String)>) -> &'static str {
+    match login {
+        None => {
+            "this node requires credentials: run `roster login`, or set ROSTER_LOGIN to \
+             user:password"
+        }
+        Some((_, password)) if password.is_empty() => "ROSTER_LOGIN must be user:password",
+        Some((user, _)) if user == roster_model::FIRST_ADMIN => {
+            "the user name or password in ROSTER_LOGIN is wrong; if the password is lost, run \
+             `roster user reset-admin`"
+        }
+        Some(_) => "the user name or password in ROSTER_LOGIN is wrong",
+    }
 }
 
 /// An error that the node has answered with.
@@ -243,7 +255,7 @@ fn unreachable_error(server: &NodeAddress, error: reqwest::Error) -> anyhow::Err
     let remedy = match error.chain().find_map(tls_error) {
         Some(rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,
-        )) => " (name the CA of its certificate with --ca)",
+        )) => " (pass its CA certificate with --ca)",
         Some(rustls::Error::AlertReceived(_)) => {
             " (it may need another --client-certificate and --client-key)"
         }

@@ -123,8 +123,8 @@ pub(super) fn format_verdict(health: &ClusterHealth) -> String {
     match (health.verdict, health.failure_tolerance) {
         (ClusterVerdict::NoQuorum, _) => "read-only: no quorum".to_owned(),
         (ClusterVerdict::NoLeader, _) => "read-only: no leader".to_owned(),
-        (verdict, 1) => format!("{verdict}: survives 1 more failure"),
-        (verdict, count) => format!("{verdict}: survives {count} more failures"),
+        (verdict, 1) => format!("{verdict}: can tolerate 1 node failure"),
+        (verdict, count) => format!("{verdict}: can tolerate {count} node failures"),
     }
 }
 

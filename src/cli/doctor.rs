@@ -46,7 +46,7 @@ fn has_critical_finding(report: &DoctorReport) -> bool {
 /// Formats the verdict, and each finding with its advice, and with the nodes that found it.
 fn describe(report: &DoctorReport) -> String {
     if report.findings.is_empty() {
-        return format!("no problem found (nodes asked: {})", report.nodes.len());
+        return format!("no problems found (nodes checked: {})", report.nodes.len());
     }
 
     // The verdict is only about the nodes. It must not read as if all were well.

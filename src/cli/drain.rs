@@ -249,7 +249,7 @@ pub(super) fn describe_outcome(subject: &str, result: &DrainResponse) -> String 
             "no client of this cluster"
         };
         lines.push(format!(
-            "drained {subject} in {seconds:.1} s: {nobody} uses it any more"
+            "drained {subject} in {seconds:.1} s: {nobody} routes to it now"
         ));
     } else {
         lines.push(format!("drained {subject} in {seconds:.1} s"));

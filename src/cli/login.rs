@@ -144,7 +144,7 @@ async fn with_password(target: &ApiArgs, user: String) -> anyhow::Result<LoginRe
 async fn with_device_flow(target: &ApiArgs) -> anyhow::Result<LoginResponse> {
     let sign_in = match target.call(endpoints::BEGIN_DEVICE_LOGIN, &NoInput).await {
         Err(error) if reason_of(&error) == Some(ErrorCode::SingleSignOnOff) => {
-            bail!("this node has no single sign-on; name a local user with --user")
+            bail!("single sign-on is not configured on this node; log in with --user NAME")
         }
         begun => begun?,
     };

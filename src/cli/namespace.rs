@@ -105,7 +105,7 @@ async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let list = target.call(endpoints::LIST_NAMESPACES, &NoInput).await?;
 
     let has_open_namespaces = list.namespaces.iter().any(|entry| entry.anonymous_access);
-    let mut columns = vec!["ID", "NAME", "CREATED"];
+    let mut columns = vec!["ID", "NAME", "DECLARED"];
     columns.extend(has_open_namespaces.then_some("ANONYMOUS ACCESS"));
     columns.push("DESCRIPTION");
 

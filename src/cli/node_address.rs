@@ -170,7 +170,7 @@ impl NodeAddress {
     pub(super) fn require_one(&self) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.server.0.len() == 1,
-            "this command is about one node; choose it with --server from {}",
+            "this command queries a single node; pass one of these to --server: {}",
             self.server.0.join(", ")
         );
         Ok(())

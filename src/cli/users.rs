@@ -688,7 +688,7 @@ async fn list_denied(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     target.server.require_one()?;
     let list = target.call(endpoints::LIST_REJECTIONS, &NoInput).await?;
 
-    let mut table = table(&["FROM", "OPERATION", "FOR", "TIMES", "WHY"]);
+    let mut table = table(&["FROM", "OPERATION", "RESOURCE", "COUNT", "REASON"]);
     for one in &list.rejections {
         table.add_row(row(&[
             &one.from,

@@ -614,7 +614,7 @@ impl std::fmt::Display for SyntaxError {
         } = self;
         write!(
             out,
-            "invalid {format} in line {line}, column {column}: {message}"
+            "invalid {format} at line {line}, column {column}: {message}"
         )
     }
 }

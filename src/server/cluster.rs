@@ -243,7 +243,7 @@ impl OutputDelivery {
             Output::Evacuating => self.begin_evacuation(),
             Output::Move(client) => self.evacuate(&client),
             Output::Loaded => {
-                tracing::info!("loaded: this node has the instances that the other nodes know");
+                tracing::info!("synced the instances from the other nodes");
                 self.signals.loaded.cancel();
             }
             Output::Left => self.signals.left.cancel(),

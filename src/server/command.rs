@@ -43,7 +43,7 @@ const TERMINAL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 const SOURCES: &str = "A setting is a flag (--push-window 1s), an environment variable \
                        (ROSTER_PUSH_WINDOW=1s),
-or a line in the settings file (push_window = \"1s\"). The first of these wins.";
+or a line in the settings file (push_window = \"1s\"), in that order of precedence.";
 
 /// Run a node.
 #[derive(Args)]
@@ -285,9 +285,10 @@ fn cancel_at_end_of_input(ended: CancellationToken) -> io::Result<()> {
 /// authentication.
 fn announce([main, grpc]: [SocketAddr; 2], settings: &ServerSettings) {
     say(format_args!(
-        "roster {} is ready: {main} for HTTP, {grpc} for gRPC clients (they are configured with \
-         {main}), data in {}",
+        "roster {} is ready: {main} for HTTP, {grpc} for gRPC (configure all clients with port \
+         {}), data in {}",
         env!("CARGO_PKG_VERSION"),
+        main.port(),
         settings.data.display()
     ));
     if settings.host.is_loopback() {

@@ -153,13 +153,13 @@ settings! {
     data: PathBuf = PathBuf::from("roster-data");
     /// HOST:PORT of all nodes of a new cluster, separated by commas
     peers: ListSetting<HostPort> = ListSetting::default();
-    /// HOST:PORT by which the other nodes know this one
+    /// HOST:PORT that other nodes use to reach this node
     advertise: OptionalSetting<HostPort> = OptionalSetting(None);
     /// HOST:PORT of members of a running cluster to join
     join: ListSetting<HostPort> = ListSetting::default();
     /// Directory with files from `roster cert create`; enables TLS
     certificates: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// Authorization: off, observe or on [default: on, but off on loopback]
+    /// Authentication: off, observe or on [default: on; off for a loopback host]
     #[arg(hide_possible_values = true)]
     auth: OptionalSetting<AuthMode> = OptionalSetting(None);
     /// Log level, or a filter such as info,audit=info [default: info]
@@ -189,7 +189,7 @@ settings! {
     /// PEM file with the CAs for certificates of clients; clients without a certificate are still
     /// accepted [default: none]
     tls_client_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// Reject clients without a certificate; the Rust SDK cannot have one [default: false]
+    /// Reject clients without a certificate; the Rust SDK cannot present one [default: false]
     tls_client_certificate_required: bool = false;
     /// PEM file with the certificate of this node for other nodes; enables TLS between nodes, with
     /// certificates for both sides [default: none]

@@ -180,13 +180,18 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     run(
         "set a.yaml one -m first --wait --timeout 200ms",
         false,
-        &["do not have"],
+        &["not up to date"],
     )
     .await;
     run("listeners a.yaml", true, &["Slow-Client", "outdated"]).await;
     fs::create_dir_all(dir.join("same/DEFAULT_GROUP")).expect("created");
     fs::copy(dir.join("one"), dir.join("same/DEFAULT_GROUP/a.yaml")).expect("copied");
-    run("apply same --wait --timeout 200ms", false, &["do not have"]).await;
+    run(
+        "apply same --wait --timeout 200ms",
+        false,
+        &["not up to date"],
+    )
+    .await;
     let reads = async {
         loop {
             listener
@@ -197,7 +202,7 @@ async fn waits_for_listeners_of_other_nodes(cluster: &Cluster, dir: &Path) {
     };
     tokio::select! {
         () = reads => {}
-        () = run("set a.yaml two --gray-tag blue --wait", false, &["1 of 1 listeners have", "is for 0 of them"]) => {}
+        () = run("set a.yaml two --gray-tag blue --wait", false, &["1 of 1 listeners are up to date", "is for 0 of them"]) => {}
     }
     run(
         "set a.yaml one --gray-ips 127.0.0.1 --wait",

@@ -380,7 +380,11 @@ async fn a_wait_fails_if_the_new_content_costs_all_listeners() {
 
     shop.commit("orders.yaml", "pool: 9");
     tokio::join!(
-        shop.run("config apply repo --wait", 0, &["1 of 1 listeners have"]),
+        shop.run(
+            "config apply repo --wait",
+            0,
+            &["1 of 1 listeners are up to date"]
+        ),
         receive(&client, "orders.yaml", "pool: 9"),
     );
 
@@ -937,7 +941,7 @@ async fn the_removal_of_a_config_in_use_is_named_before_and_afterwards() {
     fs::remove_file(shop.file("orders.yaml")).expect("removed");
     shop.run(strict, 1, &[warning]).await;
     assert_eq!(shop.content("orders.yaml").await, "pool: 8");
-    let outcome = "orders.yaml: 1 listeners are left without a content";
+    let outcome = "orders.yaml: 1 listeners no longer have any content";
     shop.run("config apply repo --prune --wait", 0, &[warning, outcome])
         .await;
 

@@ -128,7 +128,7 @@ fn a_command_about_one_node_does_not_fail_over() {
         "cluster ok-to-stop",
         "user denied",
     ] {
-        assert_fails(run(&servers, words), "about one node");
+        assert_fails(run(&servers, words), "queries a single node");
     }
     assert_fails(run(&servers, "health"), DEAD);
     assert_fails(run(&format!("{},{DEAD}", node.address), "health"), DEAD);
@@ -154,6 +154,28 @@ fn a_login_counts_for_all_nodes_of_its_list() {
     run(&alias, "user list").expect("has the token");
     run(&servers, "logout").expect("logs out");
     assert_fails(run(&alias, "user list"), "requires credentials");
+}
+
+#[test]
+fn a_rejected_login_gets_the_advice_that_fits() {
+    let (_data, node) = start(&["--auth", "on", "--admin-password", "not-a-secret"]);
+    let advice = |login: &str| {
+        run_command(command(&node.address, "user list").env("ROSTER_LOGIN", login))
+            .expect_err(login)
+    };
+    assert!(advice("nacos").contains("must be user:password"));
+    assert!(advice("nacos:wrong").contains("reset-admin"));
+    let other = advice("ann:wrong");
+    assert!(other.contains("is wrong") && !other.contains("reset-admin"));
+}
+
+#[test]
+fn a_service_list_can_be_limited_to_a_group() {
+    let (_data, node) = start(&[]);
+    run(&node.address, "instance register cart 127.0.0.5:80 -g shop").unwrap();
+    run(&node.address, "instance register orders 127.0.0.5:80").unwrap();
+    let listed = run(&node.address, "service list -g shop").unwrap();
+    assert!(listed.contains("cart") && !listed.contains("orders"));
 }
 
 #[test]

@@ -439,7 +439,8 @@ async fn cluster_status_shows_the_node() {
     let release = env!("CARGO_PKG_VERSION");
     let row = format!("{}  healthy  leader  yes    {release}", node.address);
     assert!(
-        table.starts_with("healthy: survives 0 more failures\n\n MEMBER") && table.contains(&row),
+        table.starts_with("healthy: can tolerate 0 node failures\n\n MEMBER")
+            && table.contains(&row),
         "{table}"
     );
     assert_eq!(table.matches("ADDRESS").count(), 1, "{table}");

@@ -86,7 +86,7 @@ async fn wrong_questions_are_rejected_and_an_unknown_instance_is_none() {
         .expect("a sentence")
         .to_owned();
     assert!(
-        told.starts_with("No instance on 10.0.0.5 is registered, and none was since "),
+        told.starts_with("No instance on 10.0.0.5 is registered, nor has been since "),
         "{told}"
     );
     node.stop().await;

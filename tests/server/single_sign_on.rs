@@ -482,7 +482,7 @@ async fn roster_login_keeps_a_token_in_a_private_file_for_one_address_until_the_
         assert!(!succeeded && said.contains(text), "roster {words}: {said}");
     };
 
-    fails(&server, "login", "", "name a local user with --user").await;
+    fails(&server, "login", "", "log in with --user").await;
     let rejection = "the user or the password is wrong";
     fails(&server, "login --user nacos", "wrong\n", rejection).await;
     fails(&server, "user list", "", "run `roster login`").await;

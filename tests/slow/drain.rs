@@ -317,7 +317,7 @@ async fn a_maintenance_holds_at_all_nodes_until_it_expires() {
     says(
         asked,
         drain,
-        &["services: orders", "no client uses it any more"],
+        &["services: orders", "no client routes to it now"],
     )
     .await;
     assert_eq!(listed(), Some(0));

@@ -69,7 +69,7 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
     let [survivor, second, third] = &mut cluster.nodes[..] else {
         unreachable!()
     };
-    wait_for_status(survivor, "healthy: survives 1 more failure\n").await;
+    wait_for_status(survivor, "healthy: can tolerate 1 node failure\n").await;
     ok_to_stop(survivor, &third.address, "30s").expect("all are healthy");
     let rejection = ok_to_stop(survivor, "127.0.0.1:1", "1h").expect_err("does not wait");
     assert!(rejection.contains("not a member"), "{rejection}");
@@ -78,7 +78,7 @@ async fn a_leader_without_followers_says_first_and_everywhere_that_it_is_read_on
     third.kill();
     ok_to_stop(survivor, &second.address, "0s").expect_err("would end the quorum");
     wait_for_state(survivor, third, "down").await;
-    wait_for_status(survivor, "degraded: survives 0 more failures\n").await;
+    wait_for_status(survivor, "degraded: can tolerate 0 node failures\n").await;
 
     second.kill();
     wait_for_verdict(survivor, "no-quorum").await;

@@ -335,11 +335,11 @@ fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, unaffected
         .all(|listener| listener.md5.is_empty())
     {
         warn(format_args!(
-            "{name}: {total} listeners are left without a content"
+            "{name}: {total} listeners no longer have any content"
         ));
     } else {
         say(format_args!(
-            "{name}: {total} of {total} listeners have their content"
+            "{name}: {total} of {total} listeners are up to date"
         ));
     }
 
@@ -358,7 +358,7 @@ fn say_undelivered(name: &str, list: &ConfigListenerList, vanished: &[ConfigList
     let behind: Vec<_> = outdated.chain(vanished).cloned().collect();
 
     say(format_args!(
-        "{name}: {} of {} listeners do not have their content yet:\n{}",
+        "{name}: {} of {} listeners are not up to date yet:\n{}",
         behind.len(),
         list.listeners.len() + vanished.len(),
         format_listeners(&behind)

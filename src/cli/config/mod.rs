@@ -56,6 +56,7 @@ pub(super) enum ConfigCommand {
     /// Create or update a config.
     ///
     /// With --gray-ips or --gray-tag, start a gray release instead.
+    #[command(visible_alias = "publish")]
     Set {
         #[command(flatten)]
         args: Box<SetConfigArgs>,
@@ -617,7 +618,7 @@ async fn roll_back(
         return Ok(ExitCode::SUCCESS);
     };
 
-    let done = format!("{} has the content of revision {revision}", config.data_id);
+    let done = format!("rolled back {} to revision {revision}", config.data_id);
     target.report(&answer, &done)?;
     change.wait.until_delivered(target, awaited, None).await
 }
@@ -750,7 +751,7 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
     let mut table = table(
         &[
             &VERSION_COLUMNS[..],
-            &["FOR", "REQUEST", "MESSAGE", "STATE"],
+            &["CLIENTS", "REQUEST", "MESSAGE", "STATE"],
         ]
         .concat(),
     );

@@ -304,7 +304,7 @@ fn the_answer_begins_with_the_missing_instances() {
     let nothing = answer(&asked, &Timeline::default(), &BTreeMap::new());
     assert_eq!(
         nothing,
-        ["No instance 10.0.0.5:8080 is registered, and none was since 1970-01-01 00:00:00 UTC."]
+        ["No instance 10.0.0.5:8080 is registered, nor has been since 1970-01-01 00:00:00 UTC."]
     );
     let nothing = answer(
         &ExplainScope {

@@ -21,9 +21,9 @@ state-healthy = { $name } is registered and healthy.
 state-not-checked = { $name } is registered, but not checked: clients see it as healthy even if it is dead. Its health check is disabled or has no port, or the setting probe_targets excludes its address.
 of-service = {" "}of { $name }
 of-readable-service = {" "}of a service that you can read
-no-instance-at-address = No instance { $address }{ $of } is registered, and none was since { $since }.
-no-instance-on-host = No instance on { $ip }{ $of } is registered, and none was since { $since }.
-no-instance = No instance{ $of } is registered, and none was since { $since }.
+no-instance-at-address = No instance { $address }{ $of } is registered, nor has been since { $since }.
+no-instance-on-host = No instance on { $ip }{ $of } is registered, nor has been since { $since }.
+no-instance = No instance{ $of } is registered, nor has been since { $since }.
 
 ## Events: changes by operators
 

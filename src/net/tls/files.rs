@@ -36,7 +36,7 @@ pub enum TlsError {
         cause: io::Error,
     },
     /// A command has no CA to check the node's certificate with.
-    #[error("this machine trusts no CA; name the CA of the node with --ca")]
+    #[error("this machine trusts no CA; pass the node's CA certificate with --ca")]
     NoTrustedCa,
     /// A command has options for TLS, but the address of its node rules TLS out.
     #[error(

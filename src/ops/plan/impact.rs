@@ -70,7 +70,7 @@ pub(super) struct ContentChange {
 }
 
 impl ContentChange {
-    /// Whether its listeners are left without a content.
+    /// Whether its listeners no longer have any content.
     fn removes(&self) -> bool {
         self.action == PlanAction::Remove && self.after.get(&self.key, "").is_none()
     }

@@ -98,7 +98,7 @@ def find_leader(nodes):
 
 
 def roster_config(node, *arguments, content=None):
-    """Runs `roster config`, waits until all listeners have their content, and returns stderr."""
+    """Runs `roster config`, waits until all listeners are up to date, and returns stderr."""
     argv = [node.binary, "config", *arguments, "--wait", "--server", node.address]
     result = subprocess.run(argv, input=content, capture_output=True, text=True, timeout=60)
     assert result.returncode == 0, result.stderr

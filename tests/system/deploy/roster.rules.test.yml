@@ -46,7 +46,7 @@ tests:
     exp_alerts:
     - exp_labels: {severity: warning, job: roster}
       exp_annotations:
-        summary: "the cluster survives no further failure"
+        summary: "the cluster cannot tolerate another node failure"
         description: Restart no healthy voter. roster status shows what to repair.
 
 # One slow sync, and later a disk that hangs.

@@ -208,7 +208,7 @@ def replace_a_provider_during_long_calls(site):
     site.roster("host", "drain", first.name, "--reason", "a short check")
     site.roster("host", "enable", first.name)
     said = site.roster("instance", "drain", second.dubbo_address, "--grace", LONG_GRACE)
-    assert "no client uses it any more" in said
+    assert "no client routes to it now" in said
 
     second.dubbo.pop_provider().kill()
     site.until_calls(15)

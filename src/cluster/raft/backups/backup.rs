@@ -134,7 +134,7 @@ impl fmt::Display for BackupContents {
             writeln!(
                 out,
                 "namespace {name}: {configs} configs, {instances} persistent instances, \
-                 {settings} settings of services"
+                 {settings} service settings"
             )?;
         }
         write!(out, "{} users", self.users)

@@ -260,9 +260,7 @@ impl Group {
 
         // Right after the start, openraft does not know yet whether this node votes.
         if running.is_some_and(RunningRaft::has_data) {
-            return BootstrapStep::Wait(
-                "this node has data of a group and waits for its leader".into(),
-            );
+            return BootstrapStep::Wait("this node is waiting for a Raft leader".into());
         }
 
         let mut callers = self.foreign_nodes.lock().callers(None);

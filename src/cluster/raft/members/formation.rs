@@ -168,7 +168,7 @@ pub(crate) enum WaitReason<'a> {
     NoGroup,
     #[error("none of the nodes in `join` is a member of a group, and {0} does not answer: {1}")]
     NoGroupAnswers(&'a str, &'a str),
-    #[error("all nodes must answer before they found a group, and {0} does not answer: {1}")]
+    #[error("the cluster has not formed yet, because {0} does not respond: {1}")]
     Silent(&'a str, &'a str),
     #[error(
         "all nodes must be started with the same peers, and {address} was started with {}",
