@@ -205,15 +205,15 @@ fn method(method: Method) -> &'static str {
 }
 
 /// The `operationId` of a route, from which generators name their functions. A native route has the
-/// name of its operation, such as `registerInstance`. The routes of Nacos add their paths, because
-/// they share their operations with each other and with the native API.
+/// name of its operation, such as `registerInstance`. The routes of Nacos add their methods and
+/// paths, because they share their operations with each other and with the native API.
 fn unique_name(route: &Route) -> String {
     let name = route.operation.name();
     if let RouteHandler::Native(_) = route.handler {
         return name.to_owned();
     }
     let path = route.path.replace(['/', '{', '}', '-', '.'], "_");
-    format!("{name}{path}")
+    format!("{name}_{}{path}", method(route.method))
 }
 
 /// An OpenAPI operation object with the members that Nacos routes and native routes share.

@@ -4,7 +4,7 @@
 //! `WRITE_EXAMPLES=1 cargo test --test server openapi` stores new responses. Review the difference
 //! before you commit it.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Map, Value, json};
 
@@ -281,6 +281,22 @@ async fn lists_and_watches_show_an_instance_in_the_same_form() {
     assert_eq!(service["instances"], json!([expected]));
     drop(watch);
     node.stop().await;
+}
+
+/// Client generators name their functions and types after the operations.
+#[tokio::test]
+async fn each_operation_has_its_own_id() {
+    let node = EmbeddedNode::start().await;
+    let description = node.get("/roster/v1/openapi.json").await;
+    node.stop().await;
+
+    let mut ids = BTreeSet::new();
+    for methods in description["paths"].as_object().expect("paths").values() {
+        for operation in methods.as_object().expect("methods").values() {
+            let id = operation["operationId"].as_str().expect("an id");
+            assert!(ids.insert(id), "two operations have the id {id}");
+        }
+    }
 }
 
 #[tokio::test]
