@@ -159,7 +159,7 @@ settings! {
     join: ListSetting<HostPort> = ListSetting::default();
     /// Directory with files from `roster cert create`; enables TLS
     certificates: OptionalSetting<PathBuf> = OptionalSetting(None);
-    /// Authentication: off, observe or on [default: on; off for a loopback host]
+    /// Authentication: off, observe or on [default: on, or off for loopback]
     #[arg(hide_possible_values = true)]
     auth: OptionalSetting<AuthMode> = OptionalSetting(None);
     /// Log level, or a filter such as info,audit=info [default: info]
