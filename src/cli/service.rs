@@ -25,9 +25,6 @@ pub(super) enum ServiceCommand {
         #[arg(long, short, default_value = roster_model::DEFAULT_NAMESPACE)]
         #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
         namespace: String,
-        /// Only list the services in this group.
-        #[arg(long, short)]
-        group: Option<String>,
         #[command(flatten)]
         target: ApiArgs,
     },
@@ -105,11 +102,7 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             place,
             target,
         } => insight::dependencies(&service, &place, &target).await,
-        ServiceCommand::List {
-            namespace,
-            group,
-            target,
-        } => list(&namespace, group.as_deref(), &target).await,
+        ServiceCommand::List { namespace, target } => list(&namespace, &target).await,
         ServiceCommand::Search {
             words,
             namespace,
@@ -192,15 +185,12 @@ async fn set_protect_threshold(
 }
 
 /// Prints the services of a namespace with their numbers of instances and subscribers.
-async fn list(namespace: &str, group: Option<&str>, target: &ApiArgs) -> anyhow::Result<ExitCode> {
+async fn list(namespace: &str, target: &ApiArgs) -> anyhow::Result<ExitCode> {
     let params = ServiceListParams {
         namespace: namespace.into(),
         ..Default::default()
     };
-    let mut list = target.call(endpoints::LIST_SERVICES, &params).await?;
-    if let Some(group) = group {
-        list.services.retain(|entry| entry.service.group == group);
-    }
+    let list = target.call(endpoints::LIST_SERVICES, &params).await?;
 
     let details: Vec<String> = list
         .services

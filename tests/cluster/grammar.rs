@@ -170,15 +170,6 @@ fn a_rejected_login_gets_the_advice_that_fits() {
 }
 
 #[test]
-fn a_service_list_can_be_limited_to_a_group() {
-    let (_data, node) = start(&[]);
-    run(&node.address, "instance register cart 127.0.0.5:80 -g shop").unwrap();
-    run(&node.address, "instance register orders 127.0.0.5:80").unwrap();
-    let listed = run(&node.address, "service list -g shop").unwrap();
-    assert!(listed.contains("cart") && !listed.contains("orders"));
-}
-
-#[test]
 fn the_namespace_variable_replaces_only_the_default_namespace() {
     let (data, node) = start(&[]);
     let with = |namespace: &str, words: &str| {
