@@ -161,6 +161,8 @@ impl Passwords {
         let admission = self.admission.clone();
         let checked = self.checked.clone();
 
+        // Locked before the check starts. Otherwise it could end, and the next one be overwritten.
+        let mut latest = self.latest.lock();
         let check = off_thread(move || {
             // The hash comes first, so that an unknown user takes just as long.
             let began = Instant::now();
@@ -178,7 +180,7 @@ impl Passwords {
             is_right
         });
         let check = check.boxed().shared();
-        *self.latest.lock() = Some((fingerprint, check.clone()));
+        *latest = Some((fingerprint, check.clone()));
         check
     }
 
