@@ -55,7 +55,19 @@ pub enum DataDirError {
 pub struct DataDir {
     pub(super) path: PathBuf,
     pub(super) entries: PublicationsFile,
-    _lock: File,
+    _lock: LockedFile,
+}
+
+/// A file that is unlocked when dropped. Closing it is not enough: a child process that another
+/// thread is starting shares the lock until it executes its program.
+#[derive(Debug)]
+struct LockedFile(File);
+
+impl Drop for LockedFile {
+    fn drop(&mut self) {
+        // If this fails, closing the file still releases the lock.
+        let _ = self.0.unlock();
+    }
 }
 
 impl DataDir {
@@ -86,7 +98,7 @@ impl DataDir {
             Ok(()) => Ok(Self {
                 path: path.to_owned(),
                 entries: PublicationsFile::new(path),
-                _lock: lock,
+                _lock: LockedFile(lock),
             }),
             Err(fs::TryLockError::WouldBlock) => Err(DataDirError::InUse {
                 path: path.to_owned(),
@@ -151,6 +163,15 @@ fn close_tree_to_others(path: &Path, is_wanted: &dyn Fn(&Path) -> bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lock_ends_although_a_copy_of_its_descriptor_is_open() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let DataDir { _lock: lock, .. } = DataDir::open(dir.path()).expect("is free");
+        let _inherited = lock.0.try_clone().expect("a descriptor");
+        drop(lock);
+        DataDir::open(dir.path()).expect("is free again");
+    }
 
     #[test]
     fn only_one_process_can_use_a_directory() {
