@@ -81,7 +81,7 @@ async function createConfig(session) {
   await page.getByRole("textbox", { name: "Name", exact: true }).fill("orders.yaml");
   await page.getByLabel("Description").fill(MARKUP);
   await session.type(lines("port: 8080", "timeout: a: b"));
-  await page.getByRole("status").getByText("The syntax is invalid in line 2").waitFor();
+  await page.getByRole("status").getByText("The syntax is invalid at line 2").waitFor();
   must((await page.locator(".cm-line", { has: page.locator(".cm-lintRange-error") }).innerText()).startsWith("timeout"), "line 2 is marked");
   await page.locator(".cm-lineNumbers").getByText("2", { exact: true }).waitFor();
   const color = (locator) => locator.evaluate((element) => getComputedStyle(element).color);

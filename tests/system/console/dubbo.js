@@ -2,6 +2,7 @@
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
+import { setTimeout } from "node:timers/promises";
 import { NacosClient } from "./client.js";
 import { losses } from "./incidents.js";
 import { PASSWORD } from "./node.js";
@@ -14,6 +15,8 @@ const INTERFACES = {
   billing: ["PaymentService", "LedgerService", "TaxService", "DunningService", "StatementService"],
 };
 const GOOD = "dubbo:\n  provider:\n    timeout: 3000\n    threads: 200\n";
+/** Real processes do not start or crash at the same instant. If they did, `push_window` would delay all pushes but the first. */
+const PROCESS_INTERVAL_MILLIS = 250;
 const range = (count) => Array.from({ length: count }, (_, number) => number + 1);
 const interfacesOf = (name) => INTERFACES[name].map((type) => `com.example.shop.${name}.api.${type}`);
 const serviceOf = (path) => `providers:${path}::`;
@@ -45,6 +48,7 @@ async function start(node, name, ip, ...callees) {
   await byApplication.register(`${name}-app`, ip, PORTS[name], undefined, applicationMetadata(PORTS[name]));
   for (const path of [name, ...callees].flatMap(interfacesOf)) await byInterface.subscribe(serviceOf(path));
   for (const callee of callees) await byApplication.subscribe(`${callee}-app`);
+  await setTimeout(PROCESS_INTERVAL_MILLIS);
   return connections;
 }
 
@@ -140,7 +144,10 @@ async function badConfig(page, node, providers, pictures) {
   await publish(node, "orders.yaml", GOOD.replace("200", "0"));
   // This one is newer, and its listener runs on the same host, but lives on.
   await publish(node, "cart.yaml", GOOD.replace("200", "300"));
-  providers.flat().forEach((client) => client.kill());
+  for (const connections of providers) {
+    connections.forEach((client) => client.kill());
+    await setTimeout(PROCESS_INTERVAL_MILLIS);
+  }
 
   await losses(page).getByText(/orders-app lost 3 of 3 instances .* ago; 2 applications call it/).waitFor();
   await losses(page).getByText("Services: 6").waitFor();
@@ -213,9 +220,10 @@ export async function runDubbo(browser, node, pictures, lookAtAll) {
       await publish(node, `${path}:::provider:${name}-app`, JSON.stringify({ parameters: interfaceMetadata(`${name}-app`, path) }), { group: "dubbo" });
     }
   }
-  const providers = await Promise.all(range(3).map((host) => start(node, "orders", `127.0.1.${host}`)));
-  await Promise.all(["127.0.1.1", "127.0.2.2", "127.0.2.3"].map((ip) => start(node, "cart", ip, "orders", "billing")));
-  await Promise.all(["127.0.3.9", "127.0.3.10"].map((ip) => start(node, "billing", ip, "orders")));
+  const providers = [];
+  for (const host of range(3)) providers.push(await start(node, "orders", `127.0.1.${host}`));
+  for (const ip of ["127.0.1.1", "127.0.2.2", "127.0.2.3"]) await start(node, "cart", ip, "orders", "billing");
+  for (const ip of ["127.0.3.9", "127.0.3.10"]) await start(node, "billing", ip, "orders");
 
   const page = await openPage(browser);
   await logInAs(page, node, "nacos", PASSWORD);
