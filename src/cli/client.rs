@@ -207,7 +207,7 @@ fn advise_on_login(login: Option<(String, String)>) -> &'static str {
         }
         Some((_, password)) if password.is_empty() => "ROSTER_LOGIN must be user:password",
         Some((user, _)) if user == roster_model::FIRST_ADMIN => {
-            "the user name or password in ROSTER_LOGIN is wrong; if the password is lost, run \
+            "the password in ROSTER_LOGIN or ROSTER_ADMIN_PASSWORD is wrong; if it is lost, run \
              `roster user reset-admin`"
         }
         Some(_) => "the user name or password in ROSTER_LOGIN is wrong",

@@ -119,7 +119,7 @@ async fn list(target: &ApiArgs) -> anyhow::Result<ExitCode> {
     }
     if list.namespaces.len() >= LISTED_NAMESPACES {
         say(format_args!(
-            "Of the namespaces that nobody created, only {LISTED_NAMESPACES} are listed."
+            "Only {LISTED_NAMESPACES} of the undeclared namespaces are listed."
         ));
     }
     target.report(&list, &table.to_string())

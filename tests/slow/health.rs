@@ -146,7 +146,8 @@ async fn the_node_between_the_ends_of_a_broken_link_knows_that_it_must_not_stop(
     for node in &cluster.nodes {
         eventually("the broken link is named", async || {
             status(node).is_ok_and(|printed| {
-                printed.starts_with("degraded: can tolerate 0") && printed.contains("does not reach")
+                printed.starts_with("degraded: can tolerate 0")
+                    && printed.contains("does not reach")
             })
         })
         .await;
