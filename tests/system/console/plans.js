@@ -26,7 +26,7 @@ async function cloneOverProduction(session, others) {
   await page.getByText("Nothing was done yet").waitFor();
   await page.getByRole("alert").getByText("overwritten: 12. Listeners that get the new content at once: 41.").waitFor();
   must((await page.getByText("- url: jdbc:mysql://prod/shop").count()) === 12, "each config has its diff");
-  await page.getByLabel("Target name").first().press("Enter");
+  await page.getByRole("textbox", { name: "Target name" }).first().press("Enter");
   await page.locator("[data-submit-all]:focus").waitFor();
   await session.picture("plan-clone");
 
