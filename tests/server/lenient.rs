@@ -43,14 +43,15 @@ const BEATS: [&str; 8] = [
 #[tokio::test]
 async fn for_a_known_instance_only_the_address_in_a_heartbeat_counts() {
     let node = EmbeddedNode::start().await;
-    let service = ("serviceName", "DEFAULT_GROUP@@s");
-    for path in ["/v1/ns/instance/beat", "/v2/ns/instance/beat"] {
+    for (name, path) in [("a", "/v1/ns/instance/beat"), ("b", "/v2/ns/instance/beat")] {
+        let grouped = format!("DEFAULT_GROUP@@{name}");
+        let service = ("serviceName", grouped.as_str());
         for beat in BEATS {
             let (status, rejected) = ask(&node, "PUT", path, &[service, ("beat", beat)]).await;
             assert_eq!(status, 400, "{beat} registers nothing: {rejected}");
         }
-        assert_eq!(hosts(&node, "s").await, 0);
-        let instance = [("serviceName", "s"), ("ip", "10.0.0.1"), ("port", "80")];
+        assert_eq!(hosts(&node, name).await, 0);
+        let instance = [("serviceName", name), ("ip", "10.0.0.1"), ("port", "80")];
         assert_eq!(
             ask(&node, "POST", "/v1/ns/instance", &instance).await.0,
             200
@@ -63,10 +64,6 @@ async fn for_a_known_instance_only_the_address_in_a_heartbeat_counts() {
                 "{beat}: {answer}"
             );
         }
-        assert_eq!(
-            ask(&node, "DELETE", "/v1/ns/instance", &instance).await.0,
-            200
-        );
     }
     node.stop().await;
 }

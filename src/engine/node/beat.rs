@@ -26,8 +26,8 @@ fn deregistration_key(client: &ClientId, service: &ServiceKey) -> u64 {
 impl Node {
     /// Handles a heartbeat: restarts the timeout and makes the instance healthy. If the instance is
     /// unknown or may be stale, it is registered from `instance`, or the client is told to register
-    /// again. A heartbeat just after a deregistration registers nothing. Fails only if the
-    /// registration is rejected.
+    /// again. A heartbeat just after a deregistration does neither. Fails only if the registration
+    /// is rejected.
     pub(super) fn beat(
         &mut self,
         now: Now,
@@ -77,11 +77,13 @@ impl Node {
         service: &ServiceKey,
         instance: Option<Box<Instance>>,
     ) -> Result<Reply, NodeError> {
-        // A heartbeat that crossed the deregistration must not bring the instance back.
-        if let Some(instance) = &instance
-            && self.was_just_deregistered(now, client, service)
-        {
-            let interval = self.beat_interval(instance);
+        // A heartbeat that crossed the deregistration must not bring the instance back. Neither
+        // must its response: Java 1.4.8 registers an unknown instance even after deregistering it.
+        if self.was_just_deregistered(now, client, service) {
+            let interval = match &instance {
+                Some(instance) => self.beat_interval(instance),
+                None => self.reader.switches().client_beat(),
+            };
             return Ok(Reply::Beat(Beat::Alive { interval }));
         }
 

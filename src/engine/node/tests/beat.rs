@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use roster_model::{Attributes, ClientId, CloseReason, Instance, Published, ServiceKey};
+use roster_model::{Attributes, ClientId, CloseReason, Instance, Published, Requester, ServiceKey};
 
 use super::*;
 use crate::push::Push;
@@ -344,6 +344,30 @@ fn a_full_heartbeat_registers_an_unknown_instance_and_leaves_a_known_one_unchang
     assert_eq!(scene.node.stats().health.beating, 1);
     scene.until(30_000);
     assert_eq!(scene.shown(), []);
+}
+
+/// The Python SDK for HTTP sends a full heartbeat after its deregistration. Java 1.4.8 may have a
+/// light one in transit, and registers again if the instance is unknown.
+#[test]
+fn a_heartbeat_in_transit_does_not_undo_a_deregistration() {
+    let mut scene = Scene::new();
+    for _ in 0..3 {
+        scene.register(instance(80));
+        let by = Requester {
+            address: [10, 0, 0, 1].into(),
+            user: None,
+        };
+        scene.handle(Input::deregister(client(80), key("s"), by));
+        assert_eq!(scene.beat(80, Some(instance(80))), ALIVE);
+        assert_eq!(scene.beat(80, None), ALIVE);
+        assert_eq!(scene.shown(), []);
+
+        // A client that keeps sending heartbeats gets its instance back.
+        scene.jump(scene.now.tick.0 + 200);
+        assert_eq!(scene.beat(80, None), Beat::Unknown);
+        assert_eq!(scene.beat(80, Some(instance(80))), ALIVE);
+        assert_eq!(scene.shown(), [(80, true)]);
+    }
 }
 
 #[test]

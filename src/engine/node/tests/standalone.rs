@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 use roster_model::{
-    Attributes, ClientId, CloseReason, Instance, MetadataOperation, Proposal, Published, Requester,
+    Attributes, ClientId, CloseReason, Instance, MetadataOperation, Proposal, Published,
     ServiceKey, ServiceMetadata, Switch,
 };
 use roster_wire::EncodedList;
@@ -379,48 +379,6 @@ fn rejected_inputs_change_nothing() {
         format!("{:?}", (scene.node.stats(), scene.node.next_deadline())),
         before
     );
-}
-
-#[test]
-fn a_heartbeat_on_its_way_does_not_bring_back_what_somebody_deregistered() {
-    let mut scene = Scene::new(SETTINGS);
-    let (client, known) = (ClientId::address("10.0.0.1", 80), || Box::new(instance(80)));
-    let shown = |scene: &Scene| {
-        scene
-            .node
-            .reader()
-            .service(&key("s"))
-            .expect("serves")
-            .map_or(0, |(_, view)| view.instances)
-    };
-    let beat = |scene: &mut Scene| {
-        let full = Input::write(
-            client.clone(),
-            key("s"),
-            WriteOperation::Beat(Some(known())),
-        );
-        assert!(matches!(
-            scene.handle(full),
-            Reply::Beat(Beat::Alive { .. })
-        ));
-        shown(scene)
-    };
-    for _ in 0..3 {
-        scene.handle(Input::write(
-            client.clone(),
-            key("s"),
-            WriteOperation::RegisterBeating(known()),
-        ));
-        assert_eq!(shown(&scene), 1, "a registration counts at once");
-        let by = Requester {
-            address: [10, 0, 0, 1].into(),
-            user: None,
-        };
-        scene.handle(Input::deregister(client.clone(), key("s"), by));
-        assert_eq!(beat(&mut scene), 0);
-        scene.tick.0 += 200;
-        assert_eq!(beat(&mut scene), 1, "the client goes on");
-    }
 }
 
 #[test]
