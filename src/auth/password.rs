@@ -222,13 +222,16 @@ impl Passwords {
 
     /// The result of an earlier check of this login. Waits if that check is still running.
     async fn known_result(&self, fingerprint: &LoginDigest) -> Option<bool> {
-        // Read before the cache: a check caches its result before the next one replaces it here.
-        let latest = self.latest.lock().clone();
-        if let Some(is_right) = self.checked.lock().get(fingerprint) {
-            return Some(*is_right);
+        let cached = || self.checked.lock().get(fingerprint).copied();
+        if let Some(is_right) = cached() {
+            return Some(is_right);
         }
-        let (_, check) = latest.filter(|(login, _)| login == fingerprint)?;
-        check.await.ok()
+        let latest = self.latest.lock().clone();
+        match latest {
+            Some((login, check)) if login == *fingerprint => check.await.ok(),
+            // The check may have ended, and another one begun, since the cache was read.
+            _ => cached(),
+        }
     }
 }
 
