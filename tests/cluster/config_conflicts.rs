@@ -941,7 +941,7 @@ async fn the_removal_of_a_config_in_use_is_named_before_and_afterwards() {
     fs::remove_file(shop.file("orders.yaml")).expect("removed");
     shop.run(strict, 1, &[warning]).await;
     assert_eq!(shop.content("orders.yaml").await, "pool: 8");
-    let outcome = "orders.yaml: 1 listeners no longer have any content";
+    let outcome = "orders.yaml: 1 of 1 listeners have no content";
     shop.run("config apply repo --prune --wait", 0, &[warning, outcome])
         .await;
 

@@ -335,7 +335,7 @@ fn say_delivered(config: &ConfigReference, list: &ConfigListenerList, unaffected
         .all(|listener| listener.md5.is_empty())
     {
         warn(format_args!(
-            "{name}: {total} listeners no longer have any content"
+            "{name}: {total} of {total} listeners have no content"
         ));
     } else {
         say(format_args!(
