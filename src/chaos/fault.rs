@@ -246,7 +246,7 @@ impl FaultKind {
     /// - The last two voters need each other to commit a write.
     /// - A second fault would start the leases anew that a long fault is meant to outlast.
     /// - The health verdict must show this fault alone.
-    pub(crate) fn takes_network_turn(self) -> bool {
+    pub(crate) fn needs_network_lock(self) -> bool {
         self.group() == FaultGroup::Network
             || self.changes_files()
             || matches!(self, Self::ProxyReset | Self::KillNonVoters)

@@ -71,7 +71,7 @@ pub(crate) struct ChaosCluster {
     pub links: Arc<ProxyLinks>,
     pub target: Arc<Target>,
     /// Taken by faults of the network, and by faults that need a healthy network.
-    pub network_turn: Arc<Semaphore>,
+    pub network_lock: Arc<Semaphore>,
     has_proxy: bool,
     /// The advertised addresses of the voters, separated by commas.
     peers: String,
@@ -113,7 +113,7 @@ impl ChaosCluster {
             links,
             peers,
             target: Arc::new(target),
-            network_turn: Arc::new(Semaphore::new(1)),
+            network_lock: Arc::new(Semaphore::new(1)),
             has_proxy: platform.proxy.is_ok(),
             previous: platform.previous.clone(),
         };

@@ -37,21 +37,21 @@ pub(super) struct NodeCommands {
     /// The nodes for which `--stop` has begun, and which were not ready again since.
     stopped: Mutex<BTreeSet<usize>>,
     /// For each node, one command runs at a time. So `--start` cannot overtake a slow `--stop`.
-    turns: Vec<Arc<Semaphore>>,
+    locks: Vec<Arc<Semaphore>>,
 }
 
 impl NodeCommands {
     /// Fails if `stop` would be the same command for two nodes.
     pub(super) fn new(stop: &str, start: &str, target: Arc<Target>, dir: &Path) -> Result<Self> {
         let mut lines = BTreeSet::new();
-        let mut turns = Vec::new();
+        let mut locks = Vec::new();
         for (index, node) in target.nodes.iter().enumerate() {
             ensure!(
                 lines.insert(expand(stop, &node.main, index)),
                 "--stop is the same for several nodes; tell them apart with {{host}}, {{port}}, \
                  {{number}} or {{index}}"
             );
-            turns.push(Arc::new(Semaphore::new(1)));
+            locks.push(Arc::new(Semaphore::new(1)));
         }
 
         Ok(Self {
@@ -60,14 +60,14 @@ impl NodeCommands {
             target,
             dir: dir.to_owned(),
             stopped: Mutex::default(),
-            turns,
+            locks,
         })
     }
 
     /// Waits until no command runs.
     pub(super) async fn wait_for_commands(&self) {
-        for turn in &self.turns {
-            let _ = turn.acquire().await;
+        for lock in &self.locks {
+            let _ = lock.acquire().await;
         }
     }
 
@@ -91,10 +91,10 @@ impl NodeCommands {
         let line = expand(template, &self.target.nodes[node].main, node);
         let log = self.dir.join(format!("commands-{}.log", node + 1));
         let limit = self.target.timing.timeout(TIMEOUT);
-        let turn = self.turns[node].clone().acquire_owned().await?;
+        let lock = self.locks[node].clone().acquire_owned().await?;
 
         let task = tokio::spawn(async move {
-            let _turn = turn;
+            let _lock = lock;
             run_in_shell(&line, &log, limit)
                 .await
                 .with_context(|| ControlError(format!("`{line}` failed")))

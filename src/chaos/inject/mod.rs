@@ -161,20 +161,20 @@ impl Injector {
 
     /// Waits for the faults that must not overlap with one of this kind, and keeps them away until
     /// the result is dropped.
-    async fn wait_for_turn(&self, kind: FaultKind) -> Result<Option<OwnedSemaphorePermit>> {
-        if !kind.takes_network_turn() {
+    async fn lock_network(&self, kind: FaultKind) -> Result<Option<OwnedSemaphorePermit>> {
+        if !kind.needs_network_lock() {
             return Ok(None);
         }
 
-        let turn = self.nodes.network_turn.clone().acquire_owned().await?;
+        let lock = self.nodes.network_lock.clone().acquire_owned().await?;
         if kind.checks_verdict() {
             self.target.healthy().await?;
         }
-        Ok(Some(turn))
+        Ok(Some(lock))
     }
 
     /// Injects and repairs one fault, and records its times and evidence in the journal, also if it
-    /// fails. The caller must have waited for its turn.
+    /// fails. The caller must hold the lock of `lock_network`.
     async fn inject(&mut self, fault: TargetedFault) -> Result<()> {
         let from = self.journal.seconds();
         let result = self.dispatch(fault).await;

@@ -39,7 +39,7 @@ impl Storm {
                 let mut first_round = Duration::ZERO;
                 for kind in kinds {
                     first_round += kind.typical_length() + PAUSE;
-                    if kind.takes_network_turn() {
+                    if kind.needs_network_lock() {
                         first_round += NETWORK_WAIT;
                     }
                 }
@@ -115,7 +115,7 @@ async fn inject_scheduled(
         if fault.kind.group() == FaultGroup::Clients {
             injector.target.ready(fault.node).await?;
         }
-        let _turn = injector.wait_for_turn(fault.kind).await?;
+        let _lock = injector.lock_network(fault.kind).await?;
         injector.inject(fault).await?;
     }
 
@@ -141,7 +141,7 @@ async fn inject_random(
         let would_overrun = kind.is_long() && Instant::now() + kind.typical_length() > until;
         if is_first_round || !would_overrun {
             // The wait comes first, because the leader may change during it.
-            let _turn = injector.wait_for_turn(kind).await?;
+            let _lock = injector.lock_network(kind).await?;
             let fault = injector.draw(kind).await?;
             injector.inject(fault).await?;
         }
