@@ -247,7 +247,7 @@ impl Rejections {
 impl From<&Rejection> for AuditEntry {
     fn from(rejection: &Rejection) -> Self {
         let user = denied_user(&rejection.why);
-        let mut request = json!({"rejected": rejection.why.to_string()});
+        let mut request = json!({"reason": rejection.why.to_string()});
         if rejection.is_guess {
             request[USER_EXISTS] = true.into();
         }

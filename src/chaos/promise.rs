@@ -67,11 +67,11 @@ pub(crate) enum Promise {
     Available,
     /// Changes reach subscribers and config listeners in time.
     Fresh,
-    /// Dead providers stop being offered in time.
+    /// Dead providers leave service discovery in time.
     NoGhosts,
-    /// Living providers are listed and healthy.
+    /// Live providers are listed and healthy.
     Discoverable,
-    /// A node that reports no problem works, and none discards its data.
+    /// Nodes that report healthy can serve, and none discards its data.
     Honest,
     /// No acknowledged config or persistent instance is lost.
     Durable,

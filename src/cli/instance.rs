@@ -509,8 +509,8 @@ fn describe_value(
 ) -> String {
     let before = format_value(&answer.old_values);
     match &answer.new_values {
-        Some(after) => format!("{name} was {before}, and is {}", format_value(after)),
-        None => format!("{name} was {before}, and is gone with the instance"),
+        Some(after) => format!("{name}: {before} -> {}", format_value(after)),
+        None => format!("{name} was {before}, and the instance is gone"),
     }
 }
 

@@ -25,8 +25,10 @@ const TOKEN_HEADER: &str = "accesstoken";
 /// The nodes that a command may talk to. Requests and messages refer to the current one.
 #[derive(Args, Debug)]
 pub(super) struct NodeAddress {
-    /// Comma-separated addresses of nodes in one cluster. The first ready node is used. The default
-    /// port is 8848, and https://HOST:PORT uses TLS. Falls back to ROSTER_HOST and ROSTER_PORT.
+    /// Node addresses, comma-separated.
+    ///
+    /// The first ready node is used. The default port is 8848, and https://HOST:PORT uses TLS.
+    /// Falls back to ROSTER_HOST and ROSTER_PORT.
     #[arg(
         long,
         env = "ROSTER_SERVER",

@@ -161,7 +161,9 @@ async fn warn_of_effects(target: &ApiArgs, requests: &[EndpointRequest]) {
         Ok(Err(error)) => format!("{error:#}"),
         Err(_elapsed) => format!("the node made no plan within {longest:?}"),
     };
-    warn(format_args!("cannot tell whom this change affects: {why}"));
+    warn(format_args!(
+        "cannot preview the impact of this change: {why}"
+    ));
 }
 
 /// Whether the change is going to fail like its plan, and so will report the error itself.

@@ -100,8 +100,8 @@ fn not_changed(context: &Context, failure: GroupError) -> ApiError {
         return failure.into();
     };
 
-    // The text of the error itself is about writes. With a leader, the group can be written to,
-    // and only a node that this change needs is missing.
+    // The error itself says that Raft is unavailable. With a leader, Raft is available, and only a
+    // node that this change needs is missing.
     let text = format!("{why}; nothing was changed");
     if context.api.group.has_leader() {
         ApiError::unavailable(text)

@@ -194,7 +194,7 @@ pub enum ErrorCode {
     OriginFailed,
     /// The current state does not allow the change, and no other code fits.
     Conflict,
-    /// The Raft group cannot be written to. Nothing was changed.
+    /// Raft is unavailable, usually because there is no quorum. Nothing was changed.
     NoQuorum,
     /// The node is starting, stopping or busy. Nothing was changed. Try again, or use another node.
     Unavailable,

@@ -356,10 +356,7 @@ async fn errors_have_a_code_and_details_and_the_language_of_the_request() {
     .await;
     let missing = "/roster/v1/configs/content?dataId=a&revision=9";
     for (language, message) in [
-        (
-            "en",
-            "there is no config public:DEFAULT_GROUP:a with revision 9",
-        ),
+        ("en", "config public:DEFAULT_GROUP:a has no revision 9"),
         ("zh-CN", "配置 public:DEFAULT_GROUP:a 没有版本 9。"),
     ] {
         let answer = HttpRequest::new("GET", missing)

@@ -138,9 +138,9 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     // Overrides are explained with their old and new values.
     says(one, "instance register orders 127.0.0.5:80 --weight 2", &[]).await;
     let weight = "instance set-weight orders 127.0.0.5:80 100";
-    says(one, weight, &["weight was 2.0, and is 100.0"]).await;
+    says(one, weight, &["weight: 2.0 -> 100.0"]).await;
     let disable = "instance disable orders 127.0.0.5:80";
-    says(one, disable, &["enabled was true, and is false"]).await;
+    says(one, disable, &["enabled: true -> false"]).await;
 
     let changes = [
         "Someone at 127.0.0.1 changed the weight from 2 to 100.",
@@ -150,7 +150,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     says(one, "instance list orders", &["STATE", "true disabled"]).await;
 
     // A reset restores the registered values.
-    let restored = "and is 2.0; enabled was false, and is true";
+    let restored = "-> 2.0; enabled: false -> true";
     says(other, "instance reset orders 127.0.0.5:80", &[restored]).await;
 
     // No override hides the weight of a new registration.

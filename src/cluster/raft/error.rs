@@ -25,7 +25,7 @@ pub enum GroupError {
     Rejected(#[from] NodeError),
     /// The group cannot be used: there is no leader, this node is not a member, or its store
     /// failed. Nothing changed. Trying again later may help.
-    #[error("the raft group cannot be written to: {0}; nothing was changed")]
+    #[error("Raft is unavailable: {0}; nothing was changed")]
     Unavailable(String),
     /// The change may have been made, or may still be made. Read before you repeat it.
     #[error("the outcome is unknown: {0}; the change may still be made, read before repeating it")]

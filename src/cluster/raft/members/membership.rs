@@ -99,7 +99,7 @@ impl Group {
                         "another member became the leader".into()
                     }
                     Some(leader) => format!("{} does not lead", leader.leader()),
-                    None => "there is no leader that a majority follows".into(),
+                    None => "no leader has a quorum".into(),
                 }));
             }
             sleep(PAUSE).await;
@@ -927,9 +927,7 @@ impl MemberChangeError {
             RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader {
                 leader_id: None,
                 ..
-            })) => Self::Unavailable(
-                "no leader is known that a majority follows; start more members".into(),
-            ),
+            })) => Self::Unavailable("no leader has a quorum; start more members".into()),
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
             // A new leader must first commit an entry of its own. The caller asks again in a
             // moment.

@@ -107,7 +107,7 @@ impl fmt::Display for Attempt {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Attempt::Committed(..) => out.write_str("committed"),
-            Attempt::NotLeader(_) => out.write_str("there is no leader that a majority follows"),
+            Attempt::NotLeader(_) => out.write_str("no leader has a quorum"),
             Attempt::Unknown(why) | Attempt::Rejected(why) => out.write_str(why),
             Attempt::Busy => out.write_str("too many changes are under way"),
         }
@@ -494,7 +494,10 @@ impl Group {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) => {
                 self.peers.connection_failed.notify_one();
-                return Err(Attempt::Rejected(status.message().into()));
+                return Err(Attempt::Rejected(format!(
+                    "the leader is unreachable ({}), and no quorum has elected another",
+                    status.message()
+                )));
             }
             Err(_) => {
                 return Err(Attempt::Rejected(
