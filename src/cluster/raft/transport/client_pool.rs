@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
+use futures_util::future::select_ok;
 use parking_lot::Mutex;
 use roster_net::grpc::raft_client::RaftClient;
 use tokio::{runtime::Handle, time::sleep};
@@ -14,8 +15,11 @@ use crate::{
     raft::transport::network::MemberClient,
 };
 
-/// After this time without an answer, a request is also sent on a new connection.
-const HEDGE_DELAY: Duration = Duration::from_millis(400);
+/// At this interval, an unanswered request is also sent on a new connection.
+const HEDGE_INTERVAL: Duration = Duration::from_millis(400);
+/// The most new connections for one request. Openraft sends no further heartbeat while one is
+/// unanswered, so these attempts cover the time until a follower starts an election.
+const HEDGES: u32 = 4;
 
 /// One client for each main address.
 pub(crate) struct ClientPool {
@@ -67,9 +71,9 @@ impl ClientPool {
     }
 
     /// Sends a small request to the node at `address` on its pooled connection. That connection may
-    /// be dead, so after 400 ms without an answer the request is also sent on a new one. The
-    /// request must therefore be safe to repeat. Returns the first answer, and the pool keeps the
-    /// connection that gave it. Gives up after 10 s.
+    /// be dead or in TCP backoff, so every 400 ms without an answer, up to four times, the request
+    /// is also sent on a new one. The request must therefore be safe to repeat. Returns the first
+    /// answer, and the pool keeps the connection that gave it. Gives up after 10 s.
     pub(crate) async fn hedged<T, F>(
         &self,
         address: &str,
@@ -78,21 +82,71 @@ impl ClientPool {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        // The pooled connection may be dead. If a new one answers first, it takes its place.
-        let hedge = async {
-            sleep(HEDGE_DELAY).await;
+        let request = &request;
+        let hedge = |predecessors| async move {
+            sleep(HEDGE_INTERVAL * predecessors).await;
             let client = self.connect(address)?;
-            let answer = Box::pin(request(client.clone())).await?;
+            let answer = request(client.clone()).await?;
             self.clients.lock().insert(address.into(), client);
             Ok::<_, Status>(answer)
+        };
+        let hedges = async {
+            sleep(HEDGE_INTERVAL).await;
+            select_ok((0..HEDGES).map(hedge).map(Box::pin)).await
         };
 
         let first = request(self.get(address)?);
         tokio::select! {
             biased;
             answer = first => answer.map(Response::into_inner),
-            Ok(answer) = hedge => Ok(answer.into_inner()),
+            Ok((answer, _)) = hedges => Ok(answer.into_inner()),
             () = sleep(HANDSHAKE_TIMEOUT) => Err(Status::deadline_exceeded("no answer in time")),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{cell::Cell, future::pending};
+
+    use tokio::time::Instant;
+    use tonic::transport::Channel;
+
+    use super::*;
+    use crate::peer::AddressError;
+
+    struct LazyDialer;
+
+    impl PeerDialer for LazyDialer {
+        fn channel(&self, _: &str) -> Result<Channel, AddressError> {
+            Ok(Channel::from_static("http://127.0.0.1:9").connect_lazy())
+        }
+    }
+
+    /// Sends a request whose first `lost` attempts get no answer. Returns whether it succeeded, the
+    /// number of attempts, and the milliseconds that it took.
+    async fn send_with_losses(lost: u32) -> (bool, u32, u128) {
+        let pool = ClientPool::new(Arc::new(LazyDialer), None);
+        let attempts = Cell::new(0);
+        let began = Instant::now();
+        let request = |_| {
+            let is_lost = attempts.replace(attempts.get() + 1) < lost;
+            async move {
+                if is_lost {
+                    pending::<()>().await;
+                }
+                Ok(Response::new(()))
+            }
+        };
+        let is_answered = pool.hedged("n1:8848", request).await.is_ok();
+        (is_answered, attempts.get(), began.elapsed().as_millis())
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_unanswered_request_is_repeated_on_a_few_new_connections() {
+        assert_eq!(send_with_losses(0).await, (true, 1, 0));
+        assert_eq!(send_with_losses(1).await, (true, 2, 400));
+        assert_eq!(send_with_losses(4).await, (true, 5, 1_600));
+        assert_eq!(send_with_losses(5).await, (false, 5, 10_000));
     }
 }
