@@ -1,4 +1,4 @@
-"""Tenants and their applications come and go. No name returns, and few exist at a time."""
+"""Tenants and their applications come and go. Few exist at a time, and no application returns."""
 
 import base64
 import http.client
@@ -21,6 +21,9 @@ from harness.waiting import in_background
 # than real time. The timers of the nodes do not.
 SPEED = 3
 TENANTS = 20  # at a time. They take turns to start one application per second
+# Several bounded stores keep a fair share for each namespace or user. With ever new names they
+# would need days to level off, so the names of tenants return.
+TENANT_NAMES = 100
 APPLICATIONS = 20  # of a tenant, one after the other
 LIFETIME = 6  # seconds for which an application runs
 CONFIGS = 4  # of an application
@@ -49,6 +52,7 @@ class Workload:
         self.nodes = nodes
         self.stopping = threading.Event()
         self._numbers = itertools.count()
+        self.tenant_numbers = itertools.count()
         self._counts = Counter()
         self._counting = threading.Lock()
         self._gateways = {}
@@ -108,7 +112,8 @@ class Tenant:
     """A namespace, a user and a role, all with one name."""
 
     def __init__(self, workload, number):
-        self.name = name = f"tenant-with-a-long-name-{number:07}"
+        name_number = next(workload.tenant_numbers) % TENANT_NAMES
+        self.name = name = f"tenant-with-a-long-name-{name_number:07}"
         self.node = workload.nodes[number % len(workload.nodes)]
         # The first tenants end early, so that their successors do not all start together.
         self.remaining = APPLICATIONS if number >= TENANTS else 1 + number % APPLICATIONS
