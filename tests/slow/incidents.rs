@@ -182,7 +182,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
     // An instance is found without the name of its cluster.
     let register = "instance register far 127.0.0.5:80 --cluster west";
     says(one, register, &[]).await;
-    says(one, "instance set-weight far 127.0.0.5:80 5", &["is 5.0"]).await;
+    says(one, "instance set-weight far 127.0.0.5:80 5", &["-> 5.0"]).await;
 
     // The namespace `implicit` exists only because a client writes to it, and is searched too.
     let by_a_client = "/nacos/v1/cs/configs?tenant=implicit&group=g&dataId=a&content=b";
