@@ -288,6 +288,12 @@ fn some_pairs() {
     sweep(|index| 1 + 41 * index, few_or_all(1, 6));
 }
 
+/// A restarted node ends a lease of an isolated node, which had seen its client move.
+#[test]
+fn a_node_prefers_the_cause_that_it_observed_to_an_expired_lease() {
+    sweep(|_| 161, 1);
+}
+
 #[test]
 #[ignore = "run by make verify-all. SAMPLES and FROM select the runs"]
 fn all_pairs() {

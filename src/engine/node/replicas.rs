@@ -100,13 +100,25 @@ impl Node {
             if state.ended == Some(Cause::Replaced) && state.successor.is_none() {
                 return Cause::SuccessorEnded(None);
             }
-            Cause::Reported(owner, state.ended.clone().map(Box::new))
+            Cause::Reported(owner, self.removal_cause(state).map(Box::new))
         } else if owner == self.cluster().this.node {
             // A publication of this node's previous incarnation is not a new event.
             Cause::Loaded
         } else {
             Cause::Reported(owner, None)
         }
+    }
+
+    /// Why the publication of `state` has ended. A sender that was cut off from the owner knows only
+    /// that its lease is over, while this node may know how the connection ended.
+    fn removal_cause(&self, state: &PublicationState) -> Option<Cause> {
+        if let Some(Cause::LeaseOver(_)) = state.ended
+            && let Some(location) = self.registry.numbers(&state.id.service, &state.id.client)
+            && let Some(known @ Cause::ReconnectLeaseOver(_)) = self.distro.lease_cause(location)
+        {
+            return Some(known);
+        }
+        state.ended.clone()
     }
 
     /// Raises the ranks of local gRPC publications that `state` would hide although their clients
