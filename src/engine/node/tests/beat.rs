@@ -353,6 +353,7 @@ fn a_heartbeat_in_transit_does_not_undo_a_deregistration() {
     let mut scene = Scene::new();
     for _ in 0..3 {
         scene.register(instance(80));
+        assert_eq!(scene.shown(), [(80, true)], "a registration counts at once");
         let by = Requester {
             address: [10, 0, 0, 1].into(),
             user: None,
