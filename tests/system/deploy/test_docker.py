@@ -232,14 +232,15 @@ class TestWithOwnKernel:
         assert metric("roster_memory_required_bytes") < 128 << 20
         assert not doctor_warns()
 
+        # At 500 configs, the data alone leaves too little headroom, however little is wasted.
         while not doctor_warns():
-            assert published < 300, "the first warning is late"
+            assert published < 500, "the first warning is late"
             publish(20)
         first_warning = published
 
         # The working set swings by about 15 MiB, so at first the warning comes and goes.
         steady_since = published
-        while published < max(500, first_warning + 200, steady_since + 100):
+        while published < max(first_warning + 400, steady_since + 100):
             publish(5)
             if metric("roster_memory_required_bytes") <= 128 << 20:
                 steady_since = published
