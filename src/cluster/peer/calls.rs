@@ -3,6 +3,7 @@
 //! A connection begins with the handshake, so no call needs to identify its caller. If a connection
 //! ends, the next call opens a new one.
 
+use compact_str::CompactString;
 use futures_util::{TryFutureExt, future::BoxFuture};
 use hyper::Uri;
 use hyper_util::{
@@ -21,7 +22,7 @@ use crate::peer::{
     AddressError, Peers,
     congestion::CongestionControlled,
     handshake::{NodeCredentials, RemoteNode},
-    link::CONNECT_TIMEOUT,
+    link::{CONNECT_TIMEOUT, check_destination},
     resolver::Resolver,
     tls::PeerStream,
 };
@@ -73,13 +74,17 @@ impl Peers {
         address: &str,
     ) -> Result<Channel, AddressError> {
         let credentials = self.credentials.clone();
+        let links = self.changes();
+        let dialled = CompactString::from(address);
         let authenticating = Connector::new(move |target| {
             let credentials = credentials.clone();
             let connector = connector.clone();
+            let links = links.borrow().clone();
+            let dialled = dialled.clone();
             async move {
-                connect(&credentials, connector, target)
-                    .await
-                    .map(|(socket, _)| socket)
+                let (socket, answering) = connect(&credentials, connector, target).await?;
+                check_destination(&links, &dialled, &answering)?;
+                Ok::<_, BoxError>(socket)
             }
         });
 

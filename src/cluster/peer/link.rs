@@ -2,9 +2,12 @@
 
 use std::{
     error::Error,
-    iter,
+    io, iter,
     pin::pin,
-    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -29,6 +32,7 @@ use tower::BoxError;
 use crate::peer::{
     Core, HANDSHAKE_TIMEOUT, HandshakeError, KEEPALIVE, PING_TIMEOUT, STREAM_WINDOW,
     TRANSPORT_WINDOW,
+    handshake::RemoteNode,
     logged_once::LoggedOnce,
     outgoing::{Queue, queue},
 };
@@ -110,6 +114,8 @@ pub(super) struct PeerLink {
     pub(super) endpoint: Endpoint,
     /// The node that last answered there.
     last_peer: Mutex<Option<Incarnation>>,
+    /// The node that last answered there and advertised `address`. `None` for an alias.
+    owner: Mutex<Option<NodeId>>,
     up: Mutex<Option<OpenStream>>,
     /// Notified when the member connects to this node. Then it is up and can be dialled at once.
     redial: Notify,
@@ -145,6 +151,7 @@ impl PeerLink {
             address,
             endpoint,
             last_peer,
+            owner: Mutex::default(),
             up,
             redial: Notify::new(),
             logged_errors: LoggedOnce::default(),
@@ -322,6 +329,36 @@ impl PeerLink {
             }
         }
     }
+}
+
+/// Checks that a connection to the main address `dialled` has reached the intended node.
+///
+/// A host name can resolve to a former IP address of a member, which another node has taken over.
+/// A connection to that node would stay open, and the member would never be dialled again. The
+/// error is `ConnectionRefused`, as if that IP address were unused.
+///
+/// An address can also be an alias, such as a load balancer that a joining node uses as its seed.
+/// So a node that advertises another address is only rejected if that is the address of another
+/// link, or if a different node has advertised `dialled`.
+pub(super) fn check_destination(
+    links: &[Arc<PeerLink>],
+    dialled: &str,
+    answering: &RemoteNode,
+) -> io::Result<()> {
+    let link_to = |address: &str| links.iter().find(|link| link.address == address);
+    let Some(link) = link_to(dialled) else {
+        return Ok(());
+    };
+
+    let (id, advertised) = (answering.incarnation.node, &answering.address);
+    let mut owner = link.owner.lock();
+    if advertised == dialled {
+        *owner = Some(id);
+    } else if link_to(advertised).is_some() || owner.is_some_and(|owner| owner != id) {
+        let reason = format!("its address leads to the node {advertised}");
+        return Err(io::Error::new(io::ErrorKind::ConnectionRefused, reason));
+    }
+    Ok(())
 }
 
 /// Passes news about members or links to the engine. The engine never rejects these, so an error is

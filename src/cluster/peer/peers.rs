@@ -30,7 +30,7 @@ use crate::peer::{
     calls::{PeerConnector, connect, tcp},
     forward::{decode_answer, encode_write},
     handshake::{NodeCredentials, RemoteNode},
-    link::{LinkError, PeerChannelClient, PeerLink, endpoint, feed_node},
+    link::{LinkError, PeerChannelClient, PeerLink, check_destination, endpoint, feed_node},
     outgoing::{DropReason, count_dropped},
     resolver::Resolver,
 };
@@ -413,6 +413,7 @@ impl Peers {
             .unwrap_or_else(|| link.endpoint.clone());
         let (socket, answering) =
             connect(&self.credentials, connector, endpoint.uri().clone()).await?;
+        check_destination(&self.links(), &link.address, &answering).map_err(BoxError::from)?;
         let peer = answering.incarnation;
         if link.is_foreign.load(Relaxed) {
             return Err(LinkError::OtherGroup);

@@ -1,7 +1,9 @@
 //! Which nodes are rejected, and with which error.
 
+use std::net::SocketAddr;
+
 use roster_cluster::peer::PeerDialer;
-use roster_net::grpc::peer_client::PeerClient;
+use roster_net::{grpc::peer_client::PeerClient, is_refused};
 use roster_wire::proto::peer::AuthorizeRequest;
 use tokio::net::TcpListener;
 use tonic::Code;
@@ -86,6 +88,61 @@ async fn a_member_is_recognized_by_its_id_under_another_address() {
     raw::ask(node.address, &elsewhere)
         .await
         .expect("accepted under another address");
+}
+
+/// Whether a call from `node` to the member `id` fails as if nobody listened there.
+async fn is_call_refused(node: &Member, id: u128) -> bool {
+    let mut client = PeerClient::new(node.peers.channel(&main_address(id)).expect("legal"));
+    let answer = client.authorize(raw::request(AuthorizeRequest {})).await;
+    answer.is_err_and(|status| is_refused(&status))
+}
+
+/// Starts node `id`, which accepts node 1, on a port that another node has given up.
+async fn start_at(id: u128, address: SocketAddr) -> Member {
+    let listener = TcpListener::bind(address)
+        .await
+        .expect("the port is still free");
+    Member::start(MemberSetup::new(id, &[(1, NOBODY)]), listener)
+}
+
+#[tokio::test]
+async fn members_that_have_swapped_ip_addresses_are_not_confused() {
+    let two = SilentMember::start(Identity::new(2)).await;
+    let three = SilentMember::start(Identity::new(3)).await;
+    let mut node = Member::first(&[(2, three), (3, two)]).await;
+
+    for id in [2, 3] {
+        assert!(is_call_refused(&node, id).await);
+        // `not_reached` panics if there is a stream.
+        while node.not_reached().await != (main_address(id), true) {}
+    }
+}
+
+#[tokio::test]
+async fn a_new_node_with_the_ip_address_of_a_member_is_not_taken_for_it() {
+    let [mut one, mut two] = pair().await;
+    two.stop_serving().await;
+    let mut newcomer = start_at(3, two.address).await;
+
+    assert!(is_call_refused(&one, 2).await);
+
+    newcomer.stop_serving().await;
+    let replacement = start_at(2, two.address).await;
+    assert_eq!(one.linked().await.1, replacement.incarnation());
+}
+
+#[tokio::test]
+async fn an_alias_may_lead_to_different_nodes() {
+    let (listener, balancer) = bind().await;
+    let mut backend = Member::start(MemberSetup::new(2, &[(1, NOBODY)]), listener);
+    let mut node = Member::first(&[(9, balancer)]).await;
+    assert_eq!(node.linked().await.1, backend.incarnation());
+
+    backend.stop_serving().await;
+    let backend = start_at(3, balancer).await;
+
+    assert_eq!(node.linked().await.1, backend.incarnation());
+    assert!(!is_call_refused(&node, 9).await);
 }
 
 #[tokio::test]
