@@ -53,7 +53,7 @@ pub(super) type PeerChannelClient = PeerClient<Channel>;
 /// Why there is no stream to a member. The texts follow the word "member" in the log.
 #[derive(Debug, Error)]
 pub(super) enum LinkError {
-    /// No connection could be opened. `vacant` is true if nothing listens at the address.
+    /// No connection could be opened. `vacant` is true if the member does not listen there.
     #[error("cannot be reached: {text}")]
     Unreachable { text: String, vacant: bool },
     #[error("does not answer in time")]
@@ -114,7 +114,7 @@ pub(super) struct PeerLink {
     pub(super) endpoint: Endpoint,
     /// The node that last answered there.
     last_peer: Mutex<Option<Incarnation>>,
-    /// The node that last answered there and advertised `address`. `None` for an alias.
+    /// The node that last answered there and advertised `address`, if any.
     owner: Mutex<Option<NodeId>>,
     up: Mutex<Option<OpenStream>>,
     /// Notified when the member connects to this node. Then it is up and can be dialled at once.
@@ -335,7 +335,7 @@ impl PeerLink {
 ///
 /// A host name can resolve to a former IP address of a member, which another node has taken over.
 /// A connection to that node would stay open, and the member would never be dialled again. The
-/// error is `ConnectionRefused`, as if that IP address were unused.
+/// error is `ConnectionRefused`, as if nothing listened there.
 ///
 /// An address can also be an alias, such as a load balancer that a joining node uses as its seed.
 /// So a node that advertises another address is only rejected if that is the address of another

@@ -8,7 +8,7 @@
 //! - The messages of a stream arrive in order. If one is lost, the stream ends.
 //! - The node gets `Input::Linked` before the first message is sent to a member, and
 //!   `Input::Unlinked` after the stream ended. It gets no `Unlinked` for a member that was removed.
-//! - A connection for one member is never kept to another, even if DNS is out of date.
+//! - A new connection for one member is closed if it reaches another, as after a stale DNS answer.
 //! - Messages that wait for a slow member take a bounded amount of memory.
 //! - A node with another cluster name, protocol version or secret is rejected, with the reason. The
 //!   secret is never sent.
