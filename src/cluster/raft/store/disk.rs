@@ -7,6 +7,8 @@
 //! - After a crash each batch is there completely or not at all.
 //! - If a batch is lost, all later ones are lost too, in all trees.
 //! - When a barrier is done, everything that was written before it survives a power cut.
+//! - Everything that can be read after opening survives a power cut, even if the previous process
+//!   did not sync it.
 
 use std::{ops::ControlFlow, path::Path};
 

@@ -57,6 +57,15 @@ impl Contents {
             hang: None,
         }
     }
+
+    /// Lets the first `written` batches survive a power cut.
+    fn make_durable(&mut self, written: u64) {
+        // A slow barrier may finish after one that began later.
+        while self.durable < written {
+            self.durable += 1;
+            self.prefixes.pop_front();
+        }
+    }
 }
 
 /// A disk in memory. Clones share its content.
@@ -120,6 +129,15 @@ impl MemoryDisk {
         })
     }
 
+    /// Opens the disk for a new process. Like the database, it syncs what the previous one wrote.
+    /// That needs no free space.
+    pub(super) fn open(&self) -> Self {
+        let mut contents = self.contents.lock();
+        let written = contents.written;
+        contents.make_durable(written);
+        self.clone()
+    }
+
     /// Finishes a barrier: the first `written` batches now survive a power cut. Fails if the disk
     /// is full or broken.
     fn settle(&self, written: u64) -> Result<(), StoreError> {
@@ -131,11 +149,7 @@ impl MemoryDisk {
                     std::io::ErrorKind::StorageFull.into(),
                 ));
             }
-            // A slow barrier may finish after one that began later.
-            while contents.durable < written {
-                contents.durable += 1;
-                contents.prefixes.pop_front();
-            }
+            contents.make_durable(written);
             Ok(())
         })
     }

@@ -129,7 +129,7 @@ impl Store {
         disk: &memory::MemoryDisk,
         snapshots: &Path,
     ) -> Result<Self, StoreError> {
-        Self::load_from(disk.clone(), snapshots, None)
+        Self::load_from(disk.open(), snapshots, None)
     }
 
     /// Loads the store from an open disk: checks the log, and rebuilds the applied state from the

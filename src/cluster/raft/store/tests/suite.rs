@@ -428,6 +428,23 @@ async fn purged_entries_are_in_a_snapshot() {
     assert!(error.contains("purged up to"), "{error}");
 }
 
+/// The log takes all entries that it finds for durable, and records them in the witness file.
+#[tokio::test]
+async fn entries_that_are_found_after_a_restart_survive_a_power_cut() {
+    let (dir, disk, store) = in_memory();
+    append(&mut store.log(), entries(1, 0..2)).await;
+    disk.fill();
+    let unsynced = store.log().blocking_append(entries(1, 2..3)).await;
+    assert!(unsynced.is_err());
+
+    let end = |disk: &MemoryDisk| {
+        let store = Store::in_memory(disk, dir.path()).expect("opens");
+        store.log().meta().end()
+    };
+    assert_eq!(end(&disk), 3);
+    assert_eq!(end(&disk.after_power_cut()), 3);
+}
+
 #[tokio::test]
 async fn a_store_on_a_full_disk_acknowledges_and_applies_nothing() {
     let (_dir, disk, store) = in_memory();
