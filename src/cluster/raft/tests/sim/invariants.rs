@@ -178,7 +178,8 @@ impl Obligations {
             Some(DataState::CatchingUp) | None => 0,
         };
         assert!(seen.shown >= owed, "{name} lacks entry {owed}: {seen:?}");
-        self.has_served |= seen.serves;
+        // A node whose store has failed serves from memory, so its directory may still be empty.
+        self.has_served |= seen.serves && seen.part != "broken";
     }
 }
 
@@ -289,5 +290,26 @@ impl Invariants {
             );
         }
         seen
+    }
+}
+
+#[test]
+#[should_panic(expected = "has served, and now misses its data")]
+fn a_member_that_has_served_owes_its_data_even_after_its_store_fails() {
+    let mut machine = Machine::joining(1, Vec::new());
+    let mut obligations = Obligations::default();
+    for (part, data) in [
+        ("member", DataState::Current),
+        ("broken", DataState::Current),
+        ("member", DataState::Missing),
+    ] {
+        let seen = NodeState {
+            part,
+            data: Some(data),
+            serves: data == DataState::Current,
+            ..NodeState::default()
+        };
+        machine.incarnations += 1;
+        obligations.check(&machine, &seen, 0);
     }
 }

@@ -463,3 +463,20 @@ fn a_firewall_rule_that_comes_with_a_restart_halts_the_rollout() {
         cluster.until("it is ready", BOUND, |cluster| cluster.seen[node].is_ready);
     }
 }
+
+#[test]
+fn a_node_whose_new_disk_is_full_serves_from_memory_and_rejoins_after_a_restart() {
+    let mut pair = Pair::start(1);
+    let node = (pair.cluster.leader().expect("was elected") + 1) % VOTERS;
+    pair.cut_power(node);
+    pair.cluster.machines[node].lock().wipe();
+    pair.cluster.machines[node].lock().disk.fill();
+    pair.start_node(node);
+    pair.cluster
+        .until("it serves", BOUND, |cluster| cluster.seen[node].serves);
+    assert_eq!(pair.cluster.seen[node].part, "broken");
+
+    pair.cut_power(node);
+    pair.start_node(node);
+    pair.wait_until_whole();
+}
