@@ -138,9 +138,12 @@ fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
         .build()?;
     match cli.command {
         Subcommands::Server(args) => {
+            let meter = roster_runtime::metrics::Meter::default();
             #[cfg(feature = "heap-metric")]
-            runtime.spawn(heap_metric::publish_regularly(|| ALLOCATOR.allocated()));
-            let result = runtime.block_on(server::run(*args));
+            runtime.spawn(heap_metric::publish_regularly(meter.clone(), || {
+                ALLOCATOR.allocated()
+            }));
+            let result = runtime.block_on(server::run(*args, meter));
             runtime.shutdown_timeout(BLOCKING_TASKS_TIMEOUT);
             result
         }

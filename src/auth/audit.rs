@@ -27,6 +27,7 @@ use roster_platform::files::FileCursor;
 use roster_runtime::{
     AUDIT_TARGET, Clock, ReadLimit,
     durable::retry_open,
+    metrics::Meter,
     write_queue::{QueueKind, QueueLimits, Record, Sink, WriteProgress, WriteQueue},
 };
 use schemars::JsonSchema;
@@ -365,14 +366,15 @@ pub struct AuditTrail {
 impl AuditTrail {
     /// Creates the audit trail whose files are in the data directory `dir`, and starts the thread
     /// that writes them. No file is opened yet. Fails if the system cannot start another thread.
-    pub fn start(dir: &Path) -> io::Result<Arc<Self>> {
-        Self::start_with_limits(dir, FILE_BYTES, QUEUE_LIMITS)
+    pub fn start(dir: &Path, meter: &Meter) -> io::Result<Arc<Self>> {
+        Self::start_with_limits(dir, FILE_BYTES, QUEUE_LIMITS, meter)
     }
 
     fn start_with_limits(
         dir: &Path,
         file_bytes: u64,
         limits: QueueLimits,
+        meter: &Meter,
     ) -> io::Result<Arc<Self>> {
         let files = Arc::new(AuditFiles {
             dir: dir.to_owned(),
@@ -386,7 +388,7 @@ impl AuditTrail {
 
         Ok(Arc::new(Self {
             files,
-            queue: WriteQueue::start(QueueKind::Audit, limits, sink)?,
+            queue: WriteQueue::start(QueueKind::Audit, limits, sink, meter)?,
             reads: ReadLimit::default(),
         }))
     }
@@ -727,7 +729,7 @@ mod tests {
     #[tokio::test]
     async fn the_newest_entries_are_found_by_target_time_and_user() {
         let dir = tempfile::tempdir().expect("a directory");
-        let trail = AuditTrail::start(dir.path()).expect("a thread");
+        let trail = AuditTrail::start(dir.path(), &Meter::default()).expect("a thread");
         assert_eq!(
             trail.read(4, AuditFilter::default()).await.expect("reads"),
             []
@@ -778,7 +780,7 @@ mod tests {
     #[tokio::test]
     async fn an_entry_is_written_although_nobody_waits_for_it() {
         let dir = tempfile::tempdir().expect("a directory");
-        let trail = AuditTrail::start(dir.path()).expect("a thread");
+        let trail = AuditTrail::start(dir.path(), &Meter::default()).expect("a thread");
 
         drop(trail.write(vec![entry(1, "orders")]));
 
@@ -790,7 +792,7 @@ mod tests {
     async fn entries_that_were_not_written_leave_a_gap_that_passes_each_filter() {
         let parent = tempfile::tempdir().expect("a directory");
         let dir = parent.path().join("missing");
-        let trail = AuditTrail::start(&dir).expect("a thread");
+        let trail = AuditTrail::start(&dir, &Meter::default()).expect("a thread");
 
         trail.write(vec![entry(1, "orders"); 3]).await;
         trail.queue.flush().expect("the write has failed");
@@ -818,7 +820,8 @@ mod tests {
             stall_timeout: Duration::from_secs(3_600),
         };
         let trail =
-            AuditTrail::start_with_limits(dir.path(), FILE_BYTES, limits).expect("a thread");
+            AuditTrail::start_with_limits(dir.path(), FILE_BYTES, limits, &Meter::default())
+                .expect("a thread");
 
         let writes = (0..500).map(|at| trail.write(vec![entry(at, "orders")]));
         futures_util::future::join_all(writes).await;
@@ -831,7 +834,8 @@ mod tests {
 
     /// A trail whose files have room for ten entries of the largest size.
     fn small_trail(dir: &Path) -> Arc<AuditTrail> {
-        AuditTrail::start_with_limits(dir, SMALL_FILE_BYTES, QUEUE_LIMITS).expect("a thread")
+        AuditTrail::start_with_limits(dir, SMALL_FILE_BYTES, QUEUE_LIMITS, &Meter::default())
+            .expect("a thread")
     }
 
     /// Writes more than a file holds, at each of the times 0 to 3.

@@ -235,7 +235,11 @@ impl Authorizer {
         group: Arc<dyn Consensus>,
         audit: Arc<AuditTrail>,
     ) -> Result<Self, getrandom::Error> {
-        let passwords = Passwords::new(&Self::random_key()?, runtime.admission().clone());
+        let passwords = Passwords::new(
+            &Self::random_key()?,
+            runtime.admission().clone(),
+            runtime.meter().clone(),
+        );
         Ok(Self {
             mode,
             runtime,

@@ -12,10 +12,12 @@ use parking_lot::Mutex;
 use ring::hmac;
 use roster_model::limits;
 use roster_runtime::{
-    FairPermit, FairQueue, KeyedLock, QuotaKey, admission::Admission, metrics::names,
+    FairPermit, FairQueue, KeyedLock, QuotaKey,
+    admission::Admission,
+    metrics::{Meter, names},
 };
 use thiserror::Error;
-use tokio::time::{Instant, error::Elapsed, timeout, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 /// Longest password, in bytes. Nacos has the same limit, because bcrypt ignores all further bytes.
 pub const PASSWORD_BYTES: usize = 72;
@@ -88,17 +90,19 @@ pub(crate) struct Passwords {
     /// within an address.
     queue: FairQueue,
     admission: Arc<Admission>,
+    meter: Meter,
     names: KeyedLock<(IpAddr, CompactString)>,
 }
 
 impl Passwords {
     /// Creates a checker with an empty cache. `key` is a random secret from which the cache keys
     /// are derived.
-    pub(crate) fn new(key: &[u8], admission: Arc<Admission>) -> Self {
+    pub(crate) fn new(key: &[u8], admission: Arc<Admission>, meter: Meter) -> Self {
         let key = hmac::Key::new(hmac::HMAC_SHA256, key);
         Self {
             key,
             admission,
+            meter,
             checked: Arc::default(),
             latest: Mutex::default(),
             queue: FairQueue::default(),
@@ -134,7 +138,7 @@ impl Passwords {
         if let Some(is_right) = self.known_result(&fingerprint).await {
             return Ok(is_right);
         }
-        let _name = name.map_err(throttled)?;
+        let _name = name.map_err(|_| self.throttled())?;
 
         // The second queue has all addresses.
         let quota_key = QuotaKey::Anonymous(from.into());
@@ -143,8 +147,21 @@ impl Passwords {
             return Ok(is_right);
         }
 
-        self.hash_and_compare(permit.map_err(throttled)?, fingerprint, password, hash)
-            .await
+        self.hash_and_compare(
+            permit.map_err(|_| self.throttled())?,
+            fingerprint,
+            password,
+            hash,
+        )
+        .await
+    }
+
+    /// Counts a check that has not got its permit in time, and returns its error.
+    fn throttled(&self) -> PasswordError {
+        self.meter
+            .counter(names::REJECTED_MESSAGES, &[("budget", "passwords")])
+            .increment(1);
+        PasswordError::Busy
     }
 
     /// The slow part of [`Self::check`]: compares on a blocking thread, and caches the result.
@@ -196,7 +213,7 @@ impl Passwords {
             let password = password.to_owned();
             let permit = timeout(QUEUE_TIMEOUT, self.queue.acquire(by))
                 .await
-                .map_err(throttled)?;
+                .map_err(|_| self.throttled())?;
             let admission = self.admission.clone();
             off_thread(move || {
                 let began = Instant::now();
@@ -233,12 +250,6 @@ impl Passwords {
             _ => cached(),
         }
     }
-}
-
-/// Counts a check that has not got its permit in time, and returns its error.
-fn throttled(_: Elapsed) -> PasswordError {
-    metrics::counter!(names::REJECTED_MESSAGES, "budget" => "passwords").increment(1);
-    PasswordError::Busy
 }
 
 /// Caches the result of a check. A full cache first forgets the wrong passwords, and then all.
@@ -310,7 +321,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn wrong_logins_do_not_keep_other_addresses_and_names_waiting() {
         for (from, name) in [(IpAddr::from([127, 0, 0, 2]), "ann"), (HERE, "bob")] {
-            let passwords = Passwords::new(&[1; 32], Arc::default());
+            let passwords = Passwords::new(&[1; 32], Arc::default(), Meter::default());
             let guess = async |number: u8| {
                 passwords
                     .check(HERE, "ann", &number.to_string(), None)
@@ -328,7 +339,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_login_that_has_just_been_checked_does_not_wait_for_a_permit() {
-        let passwords = Passwords::new(&[1; 32], Arc::default());
+        let passwords = Passwords::new(&[1; 32], Arc::default(), Meter::default());
         let hash = hash_password("pass").expect("hashed");
         let login = || passwords.check(HERE, "ann", "pass", Some(&hash));
         // Another caller gets the permit after the first login, and keeps it.
@@ -343,7 +354,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_password_has_its_own_hash_only() {
-        let passwords = Passwords::new(&[1; 32], Arc::default());
+        let passwords = Passwords::new(&[1; 32], Arc::default(), Meter::default());
         let hash = passwords
             .hash(QuotaKey::Address(HERE.into()), "pass")
             .await
@@ -370,7 +381,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn clients_with_the_same_password_share_a_check_that_outlasts_the_queue_timeout() {
-        let passwords = Passwords::new(&[1; 32], Arc::default());
+        let passwords = Passwords::new(&[1; 32], Arc::default(), Meter::default());
         let hash = hash_password("pass").expect("hashed");
         let login = |number: u8| {
             let from = IpAddr::from([127, 0, 0, number % 3]);
@@ -394,7 +405,7 @@ mod tests {
     async fn the_hashes_of_nacos_are_accepted() {
         // The hash of `nacos` in the database that Nacos comes with.
         let hash = "$2a$10$EuWPZHzz32dJN7jexM34MOeYirDdFAZm2kuWj7VEOJhhZkDrxfvUu";
-        let passwords = Passwords::new(&[1; 32], Arc::default());
+        let passwords = Passwords::new(&[1; 32], Arc::default(), Meter::default());
         assert_eq!(
             passwords.check(HERE, "ann", "nacos", Some(hash)).await,
             Ok(true)
@@ -407,7 +418,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_password_has_a_length_that_both_algorithms_accept() {
-        let passwords = Passwords::new(&[1; 32], Arc::default());
+        let passwords = Passwords::new(&[1; 32], Arc::default(), Meter::default());
         assert_eq!(
             passwords.hash(QuotaKey::Address(HERE.into()), "").await,
             Err(PasswordError::Length)

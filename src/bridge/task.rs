@@ -11,7 +11,6 @@ use std::{
 };
 
 use compact_str::CompactString;
-use metrics::{Counter, Gauge, counter, gauge};
 use parking_lot::Mutex;
 use roster_auth::Writer;
 use roster_cluster::raft::{Consensus, GroupError};
@@ -22,7 +21,11 @@ use roster_engine::{
 use roster_model::{
     Migration, Millis, Origin, OriginOperation, OriginSettings, Proposal, Tick, limits,
 };
-use roster_runtime::{Level, Runtime, connection::Connections, metrics::names};
+use roster_runtime::{
+    Level, Runtime,
+    connection::Connections,
+    metrics::{Counter, Gauge, names},
+};
 use serde::{Deserialize, Serialize};
 use tokio::{
     task::{coop::consume_budget, yield_now},
@@ -161,11 +164,6 @@ fn import_rules(origin: &Origin) -> ImportRules {
     }
 }
 
-/// The counter of the writes of an origin's bridge, for the direction `import` or `export`.
-fn write_counter(origin: &Origin, direction: &'static str) -> Counter {
-    counter!(names::ORIGIN_WRITES, "origin" => origin.name.to_string(), "direction" => direction)
-}
-
 impl BridgeTask {
     /// Creates the state of a bridge that has not contacted its origin yet.
     pub fn new(bridges: &Bridges, origin: Origin, direction: Direction) -> Self {
@@ -175,6 +173,12 @@ impl BridgeTask {
         let age = match origin.stale_since {
             Some(since) => now.wall.saturating_sub(since),
             None => 0,
+        };
+
+        let writes = |direction: &str| {
+            let labels = [("origin", origin.name.as_str()), ("direction", direction)];
+            let meter = bridges.connections.runtime().meter();
+            meter.counter(names::ORIGIN_WRITES, &labels)
         };
 
         Self {
@@ -190,8 +194,8 @@ impl BridgeTask {
             last_contact: Mutex::new((now.tick, age)),
             differences: Mutex::default(),
             login_failures: AtomicU32::new(0),
-            imports: write_counter(&origin, "import"),
-            exports: write_counter(&origin, "export"),
+            imports: writes("import"),
+            exports: writes("export"),
             origin,
             direction,
         }
@@ -469,8 +473,9 @@ impl BridgeTask {
     /// completes.
     pub(super) async fn publish_staleness(&self) {
         let name = &self.origin.name;
-        let stale_gauge = OriginGauge(gauge!(names::ORIGIN_STALE, "origin" => name.to_string()));
-        let age_gauge = OriginGauge(gauge!(names::ORIGIN_AGE, "origin" => name.to_string()));
+        let meter = self.runtime().meter();
+        let stale_gauge = OriginGauge(meter.gauge(names::ORIGIN_STALE, &[("origin", name)]));
+        let age_gauge = OriginGauge(meter.gauge(names::ORIGIN_AGE, &[("origin", name)]));
         loop {
             let age = self.age();
             stale_gauge.0.set(f64::from(self.is_stale(age)));

@@ -16,7 +16,6 @@ use std::{
     vec,
 };
 
-use ::metrics::{Gauge, gauge};
 use roster_auth::{Authorizer, Principal};
 use roster_engine::{
     acl::{AccessRules, Visibility},
@@ -30,6 +29,7 @@ use roster_model::{Address, HealthStatus, Instance, ServiceKey, ServiceMetadata,
 use roster_runtime::{
     Runtime, Share,
     connection::{self, Connections},
+    metrics::Gauge,
     metrics::names,
 };
 use roster_wire::peer::Phase;
@@ -188,7 +188,7 @@ impl StreamGuard {
     /// Counts a stream in the gauge `name`, and has the engine report changed services, until
     /// the guard is dropped.
     pub fn new(name: &'static str, runtime: &Runtime) -> Self {
-        let open = gauge!(name);
+        let open = runtime.meter().gauge(name, &[]);
         open.increment(1.0);
         Self {
             _changes: runtime.reader().watch_services(),

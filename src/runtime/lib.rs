@@ -84,12 +84,14 @@ use tokio::sync::{Notify, watch};
 use crate::{
     admission::Admission,
     encoder::Encoder,
+    metrics::Meter,
     node_lock::{NodeGuard, NodeLock},
 };
 
 /// The node of this process, for use from all threads.
 pub struct Runtime {
     clock: Clock,
+    meter: Meter,
     /// The highest clock ceiling so far: the upper limit for timestamps. See
     /// [`Runtime::persist_clock_ceiling`].
     ceiling: AtomicU64,
@@ -129,13 +131,14 @@ impl Runtime {
         membership: Membership,
         data: &DataDir,
     ) -> Result<Arc<Self>, CeilingError> {
-        Self::start_with_clock(Clock::new(), settings, membership, data)
+        Self::start_with(Clock::new(), Meter::default(), settings, membership, data)
     }
 
-    /// Creates the engine and its runtime like [`Runtime::start`], but with the given `clock`, so
-    /// that tests can control the time of day.
-    pub fn start_with_clock(
+    /// Creates the engine and its runtime like [`Runtime::start`], but with a `clock` that a test
+    /// controls, or a `meter` that the log of the process already uses.
+    pub fn start_with(
         clock: Clock,
+        meter: Meter,
         settings: NodeSettings,
         membership: Membership,
         data: &DataDir,
@@ -152,6 +155,7 @@ impl Runtime {
             probe_sockets: Quota::new(OpenFileShares::of_process().probes),
             polled: AtomicU64::new(0),
             clock,
+            meter,
             ceiling: AtomicU64::new(stored),
             requested_ceiling: AtomicU64::new(0),
             ceiling_requested: Notify::new(),
@@ -173,6 +177,11 @@ impl Runtime {
     /// The clock that the node's inputs are stamped with.
     pub fn clock(&self) -> &Clock {
         &self.clock
+    }
+
+    /// The metrics of this node.
+    pub fn meter(&self) -> &Meter {
+        &self.meter
     }
 
     /// Passes one input to the engine and returns its reply. Blocks the thread until it has the

@@ -36,6 +36,7 @@ use tracing_subscriber::{
     util::{SubscriberInitExt, TryInitError},
 };
 
+use crate::metrics::Meter;
 use crate::write_queue::{
     QueueKind, QueueLimits, Record, Sink, WriteProgress, WriteQueue, flush_write_queues,
 };
@@ -263,8 +264,8 @@ impl Log {
     /// JSON object per line. Fails if the process has a log already.
     ///
     /// Lines are written in the background, so call [`flush_write_queues`] before the process ends.
-    pub fn install(filter: LogFilter, json: bool) -> Result<Self, LogError> {
-        let queue = start_queue(json).map_err(LogError::Thread)?;
+    pub fn install(filter: LogFilter, json: bool, meter: &Meter) -> Result<Self, LogError> {
+        let queue = start_queue(json, meter).map_err(LogError::Thread)?;
 
         let (parsed, handle) = reload::Layer::new(filter.0.clone());
         let lines = tracing_subscriber::fmt::layer()
@@ -331,8 +332,8 @@ impl Log {
 }
 
 /// Starts the thread that writes to standard error.
-fn start_queue(is_json: bool) -> io::Result<Arc<WriteQueue<Line>>> {
-    WriteQueue::start(QueueKind::Log, QUEUE_LIMITS, StderrSink { is_json }).map(Arc::new)
+fn start_queue(is_json: bool, meter: &Meter) -> io::Result<Arc<WriteQueue<Line>>> {
+    WriteQueue::start(QueueKind::Log, QUEUE_LIMITS, StderrSink { is_json }, meter).map(Arc::new)
 }
 
 impl LogFilter {
@@ -416,7 +417,7 @@ mod tests {
 
         if env::var_os(IS_CHILD).is_some() {
             let filter = LogFilter::parse("info").expect("a filter");
-            let log = Log::install(filter, false).expect("the first log");
+            let log = Log::install(filter, false, &Meter::default()).expect("the first log");
             for number in 0..LINES {
                 log.print(Priority::Info, format_args!("{number}"));
             }
@@ -434,7 +435,7 @@ mod tests {
     fn no_message_or_field_can_begin_a_line() {
         if env::var_os(IS_CHILD).is_some() {
             let filter = LogFilter::parse("info").expect("a filter");
-            let _log = Log::install(filter, false).expect("the first log");
+            let _log = Log::install(filter, false, &Meter::default()).expect("the first log");
             let text = "a\r\nb";
             let _span = tracing::info_span!("span", %text).entered();
             tracing::info!(reason = %text, "{text}");
@@ -454,7 +455,7 @@ mod tests {
             let log = Log {
                 configured: Mutex::new(filter.clone()),
                 handle,
-                queue: start_queue(false).expect("a thread"),
+                queue: start_queue(false, &Meter::default()).expect("a thread"),
             };
             for (logger, level) in levels {
                 log.set(logger, &level.to_string());

@@ -19,11 +19,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use metrics::counter;
+use metrics::Counter;
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::Semaphore;
 
-use crate::metrics::names;
+use crate::metrics::{Meter, names};
 
 /// A request waits for its record until the writer has made no progress for this long. SDKs give up
 /// after 3 s.
@@ -100,7 +100,8 @@ pub struct WriteQueue<R> {
 
 /// What the producers share with the writer thread.
 struct Shared<R> {
-    kind: QueueKind,
+    /// Counts the dropped entries.
+    dropped: Counter,
     backlog: Mutex<Backlog<R>>,
     /// Notified when the backlog has a new job, or is closed.
     backlog_changed: Condvar,
@@ -132,9 +133,15 @@ impl<R: Record> Job<R> {
 
 impl<R: Record> WriteQueue<R> {
     /// Creates a queue and starts its thread. Fails if the system cannot start another thread.
-    pub fn start(kind: QueueKind, limits: QueueLimits, sink: impl Sink<R>) -> io::Result<Self> {
+    pub fn start(
+        kind: QueueKind,
+        limits: QueueLimits,
+        sink: impl Sink<R>,
+        meter: &Meter,
+    ) -> io::Result<Self> {
+        let name: &str = kind.into();
         let shared = Arc::new(Shared {
-            kind,
+            dropped: meter.counter(names::DROPPED_ENTRIES, &[("output", name)]),
             backlog: Mutex::new(Backlog {
                 jobs: VecDeque::new(),
                 is_closed: false,
@@ -145,7 +152,7 @@ impl<R: Record> WriteQueue<R> {
 
         let writer = shared.clone();
         thread::Builder::new()
-            .name(<&str>::from(kind).to_owned())
+            .name(name.to_owned())
             .spawn(move || writer.run(sink))?;
 
         let mut writers = WRITERS.lock();
@@ -180,7 +187,7 @@ impl<R: Record> WriteQueue<R> {
 
     /// Counts entries as dropped, and marks their place with a gap.
     pub fn push_gap(&self, missing: u64) {
-        self.shared.count_dropped(missing);
+        self.shared.dropped.increment(missing);
         self.shared.append(Job::Gap(missing));
     }
 
@@ -233,7 +240,7 @@ impl<R: Record> Shared<R> {
             if let Job::Record(record) = job {
                 let entries = record.entries();
                 if sink.write(record, &self.progress).is_err() {
-                    self.count_dropped(entries);
+                    self.dropped.increment(entries);
                     missing += entries;
                 }
             }
@@ -248,11 +255,6 @@ impl<R: Record> Shared<R> {
             self.backlog_changed.wait(&mut backlog);
         }
         backlog.jobs.pop_front()
-    }
-
-    fn count_dropped(&self, entries: u64) {
-        let output: &str = self.kind.into();
-        counter!(names::DROPPED_ENTRIES, "output" => output).increment(entries);
     }
 }
 
@@ -495,7 +497,8 @@ mod tests {
             stall_timeout,
         };
         let (sink, output) = sync_channel(0);
-        let queue = WriteQueue::start(QueueKind::Log, limits, sink).expect("a thread");
+        let queue =
+            WriteQueue::start(QueueKind::Log, limits, sink, &Meter::default()).expect("a thread");
         (queue, output)
     }
 

@@ -24,7 +24,7 @@ use roster_platform::{
     systemd::Notification,
 };
 use roster_process::terminal::{note_debug_build, print, redirect_stderr, report_fatal, say};
-use roster_runtime::{Log, LogError, write_queue::flush_write_queues};
+use roster_runtime::{Log, LogError, metrics::Meter, write_queue::flush_write_queues};
 use roster_settings::{LogFormat, RawSettings, ServerSettings, SettingsError};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -78,12 +78,12 @@ impl ServerArgs {
 }
 
 /// Runs a node until a signal stops it. Fails if a setting is wrong or the node cannot start.
-pub fn run(args: ServerArgs) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>> {
-    Box::pin(execute(args))
+pub fn run(args: ServerArgs, meter: Meter) -> LocalBoxFuture<'static, anyhow::Result<ExitCode>> {
+    Box::pin(execute(args, meter))
 }
 
 /// Does what the arguments ask for, and tells the supervisor how that has ended.
-async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
+async fn execute(args: ServerArgs, meter: Meter) -> anyhow::Result<ExitCode> {
     if args.short_help {
         print(format_args!("{}", short_help().trim_end()))?;
         return Ok(ExitCode::SUCCESS);
@@ -92,7 +92,7 @@ async fn execute(args: ServerArgs) -> anyhow::Result<ExitCode> {
     let result = if args.check {
         check(&args)
     } else {
-        let result = serve(&args).await;
+        let result = serve(&args, meter).await;
         match &result {
             Ok(()) => systemd::set_status("stopped").await,
             Err(error) => systemd::set_status(&format!("failed: {error:#}")).await,
@@ -130,7 +130,7 @@ fn check(args: &ServerArgs) -> anyhow::Result<()> {
 
 /// Loads the settings, starts a node, and stops it at a signal or when it cannot go on. If its data
 /// turns out to be rolled back, restarts the process.
-async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
+async fn serve(args: &ServerArgs, meter: Meter) -> anyhow::Result<()> {
     // Listen before the settings are read, so that no later change of them is missed.
     let hangup = HangupSignal::listen()?;
     let terminal_closed = watch_terminal()?;
@@ -138,7 +138,7 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     let loader = args.loader();
     let (settings, filter) = loader.load()?;
     let is_json = settings.log_format == LogFormat::Json;
-    let log = Arc::new(Log::install(filter, is_json)?);
+    let log = Arc::new(Log::install(filter, is_json, &meter)?);
     let stderr = log.clone();
     redirect_stderr(move |priority, line| stderr.print(priority, line));
     nacos_image::check_environment(&settings)?;
@@ -158,7 +158,7 @@ async fn serve(args: &ServerArgs) -> anyhow::Result<()> {
     });
 
     systemd::set_status("starting: reading the data").await;
-    let mut server = Server::start_with_log(&settings, Some(log.clone())).await?;
+    let mut server = Server::start_with_log(&settings, Some(log.clone()), meter).await?;
     note_debug_build();
 
     let key_loader = loader.clone();

@@ -7,14 +7,16 @@
 
 use std::time::Duration;
 
+use roster_runtime::metrics::Meter;
+
 /// Only the suite `endurance` reads this gauge, so it is not among the documented metrics.
 const LIVE_BYTES: &str = "roster_heap_live_bytes";
 const PERIOD: Duration = Duration::from_secs(1);
 
 /// Regularly copies the allocator's counter into the metrics of the node. Never completes.
-pub async fn publish_regularly(live_bytes: fn() -> usize) {
+pub async fn publish_regularly(meter: Meter, live_bytes: fn() -> usize) {
     loop {
-        metrics::gauge!(LIVE_BYTES).set(live_bytes() as f64);
+        meter.gauge(LIVE_BYTES, &[]).set(live_bytes() as f64);
         tokio::time::sleep(PERIOD).await;
     }
 }

@@ -71,8 +71,10 @@ use roster_model::{EventKind, GRPC_OFFSET, PEER_OFFSET};
 use roster_net::tls::TlsError;
 use roster_ops::{Ops, add_operator_service, recorder::FlightRecorder, watch::Watches};
 use roster_runtime::{
-    CeilingError, DataDir, DataDirError, Log, NodeIdFileError, Runtime, connection::Connections,
-    metrics::Metrics, probe::Prober,
+    CeilingError, Clock, DataDir, DataDirError, Log, NodeIdFileError, Runtime,
+    connection::Connections,
+    metrics::{Meter, Metrics},
+    probe::Prober,
 };
 use roster_settings::ServerSettings;
 use thiserror::Error;
@@ -161,9 +163,6 @@ pub enum StartError {
         /// The error of the system.
         cause: io::Error,
     },
-    /// The metrics recorder cannot be installed.
-    #[error("cannot install the metrics recorder: {0}")]
-    Metrics(#[from] metrics_exporter_prometheus::BuildError),
 }
 
 /// Why a running node must be stopped.
@@ -211,7 +210,7 @@ impl Server {
     /// Starts a node, and returns when its ports are open. It may still reject clients then;
     /// [`Server::ready`] waits until it serves them.
     pub fn start(settings: &ServerSettings) -> BoxFuture<'_, Result<Self, StartError>> {
-        Box::pin(Self::start_with_log(settings, None))
+        Box::pin(Self::start_with_log(settings, None, Meter::default()))
     }
 
     /// Starts a node: binds its ports, opens the data directory, connects all parts and spawns
@@ -220,6 +219,7 @@ impl Server {
     pub(crate) async fn start_with_log(
         settings: &ServerSettings,
         log: Option<Arc<Log>>,
+        meter: Meter,
     ) -> Result<Self, StartError> {
         let signals = Signals::default();
 
@@ -233,8 +233,8 @@ impl Server {
         let data = open_data_dir(settings)?;
         let bootstrap =
             raft_bootstrap(settings, &data, &own_entry).map_err(StartError::Quarantine)?;
-        let metrics = Metrics::install()?;
-        let runtime = create_runtime(settings, &data, &own_entry, &bootstrap)?;
+        let metrics = Metrics::new(&meter);
+        let runtime = create_runtime(settings, &data, &own_entry, &bootstrap, meter)?;
 
         // The ways to the other nodes.
         let (peers, node_certificate) = cluster::create_peers(settings, &runtime, own_entry.peers)?;
@@ -461,6 +461,7 @@ fn create_runtime(
     data: &DataDir,
     own_entry: &OwnEntry,
     bootstrap: &Bootstrap,
+    meter: Meter,
 ) -> Result<Arc<Runtime>, StartError> {
     let membership = Membership {
         this: data.node_id()?,
@@ -468,7 +469,7 @@ fn create_runtime(
         peers: own_entry.peers.clone(),
         joins: !bootstrap.is_initial_member && own_entry.peers.is_empty(),
     };
-    let runtime = Runtime::start(settings.node, membership, data)?;
+    let runtime = Runtime::start_with(Clock::default(), meter, settings.node, membership, data)?;
 
     set_quotas(&runtime, settings);
     restore(&runtime, data);
@@ -486,7 +487,7 @@ fn create_authorizer(
     runtime: &Arc<Runtime>,
     group: &Arc<Group>,
 ) -> Result<Arc<Authorizer>, StartError> {
-    let audit = AuditTrail::start(&settings.data).map_err(StartError::Thread)?;
+    let audit = AuditTrail::start(&settings.data, runtime.meter()).map_err(StartError::Thread)?;
     let authorizer = Authorizer::new(settings.auth, runtime.clone(), group.clone(), audit)?
         .with_anonymous_access(settings.anonymous.clone());
     let cache = ProviderCache::new(&settings.data, settings.encryption_keys.clone());

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use roster_test_support::metric;
 use serde_json::json;
 
 use crate::support::{EmbeddedNode, Session, instance, named};
@@ -292,4 +293,25 @@ async fn the_standard_process_metrics_have_their_units() {
     assert!((3.0..value("process_max_fds")).contains(&value("process_open_fds")));
     assert!(value("process_threads") >= 2.0);
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nodes_in_one_process_do_not_share_metrics() {
+    let (busy, idle) = tokio::join!(EmbeddedNode::start(), EmbeddedNode::start());
+    let session = Session::connect(&busy).await;
+    let answered = session.client.call("ServerCheckRequest", "{}").await;
+    answered.expect("is answered");
+
+    // A scrape sets gauges before it renders them, so concurrent scrapes would mix up the nodes.
+    let scrape = async |node: &EmbeddedNode, connections: usize| {
+        for _ in 0..50 {
+            assert_eq!(node.connections().await, connections);
+        }
+    };
+    tokio::join!(scrape(&busy, 1), scrape(&idle, 0));
+
+    let requests = |page: String| metric(&page, "roster_grpc_requests_total", "");
+    assert!(requests(busy.metrics().await) >= 1.0);
+    assert_eq!(requests(idle.metrics().await), 0.0);
+    tokio::join!(busy.stop(), idle.stop());
 }

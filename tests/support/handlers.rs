@@ -47,10 +47,10 @@ impl Handlers {
         let runtime = Runtime::start(settings.node, membership, &directory).expect("a node");
 
         let group = group(&runtime);
-        let audit = AuditTrail::start(&settings.data).expect("a thread");
+        let audit = AuditTrail::start(&settings.data, runtime.meter()).expect("a thread");
         let authorizer = Authorizer::new(settings.auth, runtime.clone(), group.clone(), audit)
             .expect("random numbers");
-        let metrics = Metrics::install().expect("metrics");
+        let metrics = Metrics::new(runtime.meter());
         let authorizer = Arc::new(authorizer);
         let connections = Connections::new(runtime.clone(), metrics.clone(), settings.connection);
         let peers = Peers::new(runtime.clone(), &PeerSettings::default()).expect("no members");

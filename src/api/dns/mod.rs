@@ -26,10 +26,13 @@ use std::{
 use compact_str::CompactString;
 use domain::base::Name;
 use fastrand::Rng;
-use metrics::{Counter, counter};
 pub use query::DnsTransport;
 pub use resolver::{QueryOutcome, ResolveContext, Resolver};
-use roster_runtime::{Runtime, metrics::names, propagate_panic};
+use roster_runtime::{
+    Runtime,
+    metrics::{Counter, names},
+    propagate_panic,
+};
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
 use tokio::{net::TcpListener, sync::watch, task::JoinSet};
@@ -214,7 +217,8 @@ struct Responder {
 
 impl Responder {
     fn new(settings: &DnsSettings, runtime: Arc<Runtime>) -> Self {
-        let count = |result: &'static str| counter!(names::DNS_QUERIES, "result" => result);
+        let meter = runtime.meter().clone();
+        let count = |result: &'static str| meter.counter(names::DNS_QUERIES, &[("result", result)]);
         Self {
             runtime,
             answers: Resolver::new(settings),
@@ -230,7 +234,7 @@ impl Responder {
             .map(count),
             limited: count("limited"),
             cut: ["udp", "tcp"]
-                .map(|transport| counter!(names::DNS_TRUNCATED, "transport" => transport)),
+                .map(|transport| meter.counter(names::DNS_TRUNCATED, &[("transport", transport)])),
         }
     }
 

@@ -94,7 +94,7 @@ impl UdpPusher {
             self.added.notify_one();
         } else {
             tracing::debug!(udp = true, "push dropped: the queue is full");
-            count("dropped");
+            self.count("dropped");
         }
     }
 
@@ -108,7 +108,7 @@ impl UdpPusher {
                 Some(push) => {
                     let outcome = self.send_one(&push, &mut warned).await;
                     log_push(&push, outcome);
-                    count(outcome);
+                    self.count(outcome);
 
                     // Encoding and compressing long lists takes time, so other tasks get their
                     // turn.
@@ -185,7 +185,7 @@ impl UdpPusher {
     /// counted as ignored.
     fn handle_ack(&self, datagram: &[u8], from: IpAddr) {
         let Some(number) = wire::decode_udp_ack(datagram) else {
-            return count_ignored();
+            return self.count_ignored();
         };
 
         let push = PushNo(number);
@@ -194,19 +194,25 @@ impl UdpPusher {
                 tracing::debug!(%from, push = number, udp = true, "push acked");
                 self.metrics.push_delay(delay);
             }
-            _ => count_ignored(),
+            _ => self.count_ignored(),
         }
     }
-}
 
-/// Increments the metric of UDP pushes with this result.
-fn count(result: &'static str) {
-    ::metrics::counter!(names::UDP_PUSHES, "result" => result).increment(1);
-}
+    /// Increments the metric of UDP pushes with this result.
+    fn count(&self, result: &'static str) {
+        self.runtime
+            .meter()
+            .counter(names::UDP_PUSHES, &[("result", result)])
+            .increment(1);
+    }
 
-/// Counts a datagram that is no expected ack.
-fn count_ignored() {
-    ::metrics::counter!(names::UDP_IGNORED).increment(1);
+    /// Counts a datagram that is no expected ack.
+    fn count_ignored(&self) {
+        self.runtime
+            .meter()
+            .counter(names::UDP_IGNORED, &[])
+            .increment(1);
+    }
 }
 
 /// Binds a UDP socket to a free port of `host`. On `::` it serves IPv4 too.

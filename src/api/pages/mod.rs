@@ -118,8 +118,9 @@ fn own_metrics(
     health: &ClusterHealth,
 ) -> String {
     let group = api.group_status(health);
-    raft::publish_metrics(&group);
-    roster_ops::health::publish_metrics(health);
+    let meter = api.connections.runtime().meter();
+    raft::publish_metrics(meter, &group);
+    roster_ops::health::publish_metrics(meter, health);
 
     let recorded = api
         .metrics

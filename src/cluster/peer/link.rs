@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use roster_engine::node::Input;
 use roster_model::{Incarnation, NodeId};
 use roster_net::{grpc::peer_client::PeerClient, is_refused};
-use roster_runtime::metrics::names;
+use roster_runtime::metrics::Gauge;
 use thiserror::Error;
 use tokio::{
     sync::Notify,
@@ -34,6 +34,7 @@ use crate::peer::{
     TRANSPORT_WINDOW,
     handshake::RemoteNode,
     logged_once::LoggedOnce,
+    metrics::PeerMetrics,
     outgoing::{Queue, queue},
 };
 
@@ -124,6 +125,9 @@ pub(super) struct PeerLink {
     pub(super) rejection: Mutex<Option<String>>,
     /// Whether the node there belongs to another Raft group.
     pub(super) is_foreign: AtomicBool,
+    /// The metric of this link: 1 if it is up, 0 if it is down, and NaN if the member was removed.
+    connected: Gauge,
+    metrics: PeerMetrics,
 }
 
 /// An open stream.
@@ -139,12 +143,13 @@ struct DownOnDrop<'a>(&'a PeerLink);
 impl Drop for DownOnDrop<'_> {
     fn drop(&mut self) {
         self.0.up.lock().take();
-        self.0.set_link_metric(0.0);
+        self.0.connected.set(0.0);
     }
 }
 
 impl PeerLink {
-    pub(super) fn new(address: CompactString, endpoint: Endpoint) -> Self {
+    pub(super) fn new(address: CompactString, endpoint: Endpoint, metrics: PeerMetrics) -> Self {
+        let connected = metrics.connected(&address);
         let last_peer = Mutex::default();
         let up = Mutex::default();
         Self {
@@ -157,19 +162,15 @@ impl PeerLink {
             logged_errors: LoggedOnce::default(),
             rejection: Mutex::default(),
             is_foreign: AtomicBool::new(false),
+            connected,
+            metrics,
         }
     }
 
     /// Sets the metric of this link to NaN, which says that the member was removed. Does not close
     /// the stream.
     pub(super) fn report_removed(&self) {
-        self.set_link_metric(f64::NAN);
-    }
-
-    /// Sets the metric of this link: 1 if it is up, 0 if it is down, and NaN if the member was
-    /// removed.
-    fn set_link_metric(&self, up: f64) {
-        ::metrics::gauge!(names::PEER_CONNECTED, "peer" => self.address.to_string()).set(up);
+        self.connected.set(f64::NAN);
     }
 
     /// The incarnation of the node to which this link last had a stream, even if that has ended.
@@ -224,7 +225,7 @@ impl PeerLink {
         D: Fn() -> F,
         F: Future<Output = Result<(Incarnation, PeerChannelClient), LinkError>>,
     {
-        self.set_link_metric(0.0);
+        self.connected.set(0.0);
         let mut pause = FIRST_PAUSE;
         loop {
             let began = Instant::now();
@@ -304,7 +305,7 @@ impl PeerLink {
     ) -> LinkError {
         // The queue cancels this token when it is full.
         let queue_full = CancellationToken::new();
-        let (queue, outgoing) = queue(&self.address, queue_full.clone());
+        let (queue, outgoing) = queue(&self.address, self.metrics.clone(), queue_full.clone());
         *self.last_peer.lock() = Some(peer);
         *self.rejection.lock() = None;
 
@@ -316,7 +317,7 @@ impl PeerLink {
         });
         let _down = DownOnDrop(self);
 
-        self.set_link_metric(1.0);
+        self.connected.set(1.0);
         let address = self.address.clone();
         feed_node(core, Input::Linked { address, peer });
         tracing::info!(peer = %self.address, id = %peer.node, "connected to a member");

@@ -22,6 +22,7 @@ mod forward;
 mod handshake;
 mod link;
 mod logged_once;
+mod metrics;
 mod outgoing;
 mod peers;
 mod resolver;
@@ -44,7 +45,7 @@ use roster_engine::{
     node::{Input, NodeError, Reply},
 };
 use roster_model::SteadyTime;
-use roster_runtime::Runtime;
+use roster_runtime::{Runtime, metrics::Meter};
 pub(crate) use service::caller;
 #[cfg(test)]
 pub(crate) use service::serve_on;
@@ -121,6 +122,8 @@ pub trait Core: Send + Sync + 'static {
     fn cluster(&self) -> Arc<Cluster>;
     /// The current time of the steady clock: a monotonic clock whose start all nodes share.
     fn steady_time(&self) -> SteadyTime;
+    /// The metrics of the node.
+    fn meter(&self) -> Meter;
 }
 
 impl Core for Runtime {
@@ -134,5 +137,9 @@ impl Core for Runtime {
 
     fn steady_time(&self) -> SteadyTime {
         Runtime::steady_time(self, self.clock().tick())
+    }
+
+    fn meter(&self) -> Meter {
+        Runtime::meter(self).clone()
     }
 }

@@ -13,7 +13,6 @@ use compact_str::CompactString;
 use futures_util::Stream;
 use prost::Message as _;
 use roster_model::PublicationState;
-use roster_runtime::metrics::names;
 use roster_wire::{
     peer::{Message, encode},
     proto::peer as proto,
@@ -21,7 +20,7 @@ use roster_wire::{
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 
-use crate::peer::MESSAGE_BYTES;
+use crate::peer::{MESSAGE_BYTES, metrics::PeerMetrics};
 
 /// The maximum number of messages in the queue. On a slow link, the heartbeats of several minutes
 /// may wait behind one large batch.
@@ -40,6 +39,7 @@ pub(super) struct Queue {
 pub(super) struct OutgoingStream {
     /// The main address of the member, for the log.
     peer: CompactString,
+    metrics: PeerMetrics,
     messages: mpsc::Receiver<QueuedMessage>,
     bytes: Arc<AtomicUsize>,
     close_signal: CancellationToken,
@@ -62,7 +62,11 @@ pub(super) enum DropReason {
 /// Creates both ends of the bounded queue of messages to the member at `peer`: the end for adding
 /// messages, and the stream that gRPC sends. Cancelling `close_signal` ends the stream. The queue
 /// cancels `close_signal` itself when it is full.
-pub(super) fn queue(peer: &str, close_signal: CancellationToken) -> (Queue, OutgoingStream) {
+pub(super) fn queue(
+    peer: &str,
+    metrics: PeerMetrics,
+    close_signal: CancellationToken,
+) -> (Queue, OutgoingStream) {
     let (sender, receiver) = mpsc::channel(MAX_MESSAGES);
     let bytes = Arc::<AtomicUsize>::default();
     (
@@ -73,6 +77,7 @@ pub(super) fn queue(peer: &str, close_signal: CancellationToken) -> (Queue, Outg
         },
         OutgoingStream {
             peer: peer.into(),
+            metrics,
             messages: receiver,
             bytes,
             close_signal,
@@ -145,13 +150,11 @@ impl Stream for OutgoingStream {
             if bytes <= MESSAGE_BYTES {
                 // Logged only now, because a message in the queue may still be dropped.
                 trace_message("sent", &self.peer, &message);
-                ::metrics::counter!(names::PEER_MESSAGES, "direction" => "sent").increment(1);
-                ::metrics::counter!(names::PEER_BYTES, "direction" => "sent")
-                    .increment(bytes as u64);
+                self.metrics.sent.count(bytes);
                 return Poll::Ready(Some(frame));
             }
 
-            count_dropped("oversized");
+            self.metrics.count_dropped("oversized");
             tracing::error!(
                 bytes,
                 "dropped a message to a member: it is longer than the limit"
@@ -175,11 +178,6 @@ pub(super) fn trace_message(action: &str, peer: &str, message: &Message) {
         Message::Heartbeat(_) => tracing::trace!(peer, "{action} a heartbeat"),
         _ => tracing::trace!(peer, kind, "{action} a sync message"),
     }
-}
-
-/// Increments the metric of dropped messages between nodes, with `reason` as its label.
-pub(super) fn count_dropped(reason: &'static str) {
-    ::metrics::counter!(names::PEER_DROPPED, "reason" => reason).increment(1);
 }
 
 /// Estimates the size of a message in bytes without encoding it, for the byte limit of the queue.
@@ -232,7 +230,11 @@ mod tests {
     #[tokio::test]
     async fn a_full_queue_ends_the_stream() {
         let close_signal = CancellationToken::new();
-        let (queue, mut outgoing) = queue("n2:8848", close_signal.clone());
+        let (queue, mut outgoing) = queue(
+            "n2:8848",
+            PeerMetrics::new(Default::default()),
+            close_signal.clone(),
+        );
         for number in 0..MAX_MESSAGES as u64 {
             assert_eq!(queue.offer(taken(number)), Ok(()));
         }
@@ -250,7 +252,11 @@ mod tests {
             number: 1,
             differ: vec![0; MAX_BYTES + 1],
         };
-        let (queue, mut outgoing) = queue("n2:8848", CancellationToken::new());
+        let (queue, mut outgoing) = queue(
+            "n2:8848",
+            PeerMetrics::new(Default::default()),
+            CancellationToken::new(),
+        );
         assert_eq!(queue.offer(huge.clone()), Ok(()));
         assert_eq!(queue.offer(taken(1)), Err(DropReason::Full));
         assert_eq!(outgoing.next().await, None);
@@ -258,7 +264,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_message_that_is_too_long_is_skipped() {
-        let (queue, mut outgoing) = queue("n2:8848", CancellationToken::new());
+        let (queue, mut outgoing) = queue(
+            "n2:8848",
+            PeerMetrics::new(Default::default()),
+            CancellationToken::new(),
+        );
         queue
             .offer(Message::Compared {
                 number: 1,

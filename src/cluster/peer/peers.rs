@@ -13,7 +13,7 @@ use roster_engine::node::{Input, Write};
 use roster_model::{Incarnation, NodeId, Suffrage};
 use roster_net::channel::Connector;
 use roster_net::grpc::peer_client::PeerClient;
-use roster_runtime::{LogLimit, metrics::names, propagate_panic};
+use roster_runtime::{LogLimit, propagate_panic};
 use roster_wire::{peer::Message, proto::peer::AuthorizeRequest};
 use thiserror::Error;
 use tokio::{
@@ -31,7 +31,8 @@ use crate::peer::{
     forward::{decode_answer, encode_write},
     handshake::{NodeCredentials, RemoteNode},
     link::{LinkError, PeerChannelClient, PeerLink, check_destination, endpoint, feed_node},
-    outgoing::{DropReason, count_dropped},
+    metrics::PeerMetrics,
+    outgoing::DropReason,
     resolver::Resolver,
 };
 
@@ -46,6 +47,7 @@ pub struct AddressError(pub String);
 /// The other members and the streams to them.
 pub struct Peers {
     pub(super) core: Arc<dyn Core>,
+    pub(super) metrics: PeerMetrics,
     pub(super) credentials: Arc<NodeCredentials>,
     /// One link for each member. A removed link has no stream, so an old copy of this list does no
     /// harm.
@@ -85,6 +87,7 @@ impl Peers {
 
         let peers = Self {
             credentials: Arc::new(NodeCredentials::new(settings, &core.cluster())),
+            metrics: PeerMetrics::new(core.meter()),
             offset: settings.offset,
             request_timeout: settings.request_timeout,
             resolver: Resolver::default(),
@@ -142,7 +145,11 @@ impl Peers {
             let known = before.iter().find(|link| link.address == *address);
             Ok(match known {
                 Some(link) => link.clone(),
-                None => Arc::new(PeerLink::new(address.clone(), self.endpoint_of(address)?)),
+                None => {
+                    let endpoint = self.endpoint_of(address)?;
+                    let metrics = self.metrics.clone();
+                    Arc::new(PeerLink::new(address.clone(), endpoint, metrics))
+                }
             })
         };
         others.into_iter().map(link).collect()
@@ -293,7 +300,7 @@ impl Peers {
         } else {
             tracing::trace!(peer = %to, kind, reason, "dropped a message to a member");
         }
-        count_dropped(reason);
+        self.metrics.count_dropped(reason);
     }
 
     /// How long to wait for another node to answer a forwarded write or a query.
@@ -318,7 +325,7 @@ impl Peers {
                 Ok(ForwardedReply { result: Err(_), .. }) => "rejected",
                 Err(error) => error.name(),
             };
-            ::metrics::counter!(names::FORWARDS, "result" => result).increment(1);
+            self.metrics.count_forward(result);
             tracing::debug!(peer = %to, result, "forwarded a write");
             answered
         })

@@ -16,7 +16,6 @@ use prost::Message as _;
 use roster_engine::node::{Input, NodeError, Reply};
 use roster_model::{Incarnation, NodeId, PublicationId, SteadyTime};
 use roster_net::grpc::peer_server::{Peer, PeerServer};
-use roster_runtime::metrics::names;
 use roster_wire::{peer::decode, proto::peer as proto};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
@@ -38,7 +37,7 @@ use crate::peer::{
     handshake::RemoteNode,
     link::feed_node,
     logged_once::LoggedOnce,
-    outgoing::{count_dropped, trace_message},
+    outgoing::trace_message,
 };
 
 /// The maximum number of calls at the same time on one connection: the stream and forwarded writes.
@@ -258,14 +257,13 @@ impl PeerService {
     /// logged and dropped.
     fn receive(&self, caller: &RemoteNode, frame: proto::Frame) {
         let peer = caller.address.as_str();
-        ::metrics::counter!(names::PEER_MESSAGES, "direction" => "received").increment(1);
-        ::metrics::counter!(names::PEER_BYTES, "direction" => "received")
-            .increment(frame.encoded_len() as u64);
+        let metrics = &self.peers.metrics;
+        metrics.received.count(frame.encoded_len());
 
         let message = match decode(frame) {
             Ok(message) => message,
             Err(illegal) => {
-                count_dropped("malformed");
+                metrics.count_dropped("malformed");
                 let problem = format!("{} {illegal}", caller.incarnation.node);
                 if self.illegible.is_new(&problem) {
                     tracing::warn!(%peer, %illegal, "cannot decode a message of a member");

@@ -14,14 +14,13 @@ mod tests;
 use std::{sync::Arc, time::Duration};
 
 use compact_str::CompactString;
-use metrics::gauge;
 use roster_cluster::raft::{GroupProblem, Status};
 use roster_engine::{
     membership::Cluster,
     node::{Input, MemberDetail},
 };
 use roster_model::{HealthReport, LeaderContact};
-use roster_runtime::metrics::names;
+use roster_runtime::metrics::{Meter, names};
 use roster_schema::{ClusterHealth, ClusterVerdict, HealthState};
 use roster_wire::peer::MemberState;
 use strum::VariantArray;
@@ -190,16 +189,20 @@ fn use_advertised_address(cluster: &Cluster, address: &mut CompactString) {
 }
 
 /// Sets the gauges for the verdict, and for the state of the node that has computed it.
-pub fn publish_metrics(health: &ClusterHealth) {
-    gauge!(names::FAILURE_TOLERANCE).set(health.failure_tolerance as f64);
+pub fn publish_metrics(meter: &Meter, health: &ClusterHealth) {
+    meter
+        .gauge(names::FAILURE_TOLERANCE, &[])
+        .set(health.failure_tolerance as f64);
     for verdict in ClusterVerdict::VARIANTS {
-        gauge!(names::CLUSTER_HEALTH, "verdict" => verdict.to_string())
+        meter
+            .gauge(names::CLUSTER_HEALTH, &[("verdict", &verdict.to_string())])
             .set(f64::from(*verdict == health.verdict));
     }
 
     let own_state = health.nodes.first().map(|node| node.state);
     for state in HealthState::VARIANTS {
-        gauge!(names::NODE_HEALTH, "state" => state.to_string())
+        meter
+            .gauge(names::NODE_HEALTH, &[("state", &state.to_string())])
             .set(f64::from(Some(*state) == own_state));
     }
 }

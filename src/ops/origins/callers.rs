@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use metrics::gauge;
 use roster_bridge::task::MAX_REPORTED_ITEMS;
 use roster_engine::{
     node::NodeError,
@@ -159,7 +158,11 @@ impl Ops {
         let failovers = self.local_failovers();
         for site in self.bridges.site_names() {
             let count = failovers.get(&site).map_or(0, Vec::len);
-            gauge!(names::FAILOVERS, "origin" => site.to_string()).set(count as f64);
+            self.connections
+                .runtime()
+                .meter()
+                .gauge(names::FAILOVERS, &[("origin", &site)])
+                .set(count as f64);
         }
     }
 }

@@ -114,7 +114,7 @@ impl FlightRecorder {
     ) -> io::Result<Arc<Self>> {
         let segments = Arc::new(Mutex::new(Segments::open(data.events(), settings)?));
         let sink = SegmentSink::new(segments.clone(), runtime.clone());
-        let queue = WriteQueue::start(QueueKind::Events, QUEUE_LIMITS, sink)?;
+        let queue = WriteQueue::start(QueueKind::Events, QUEUE_LIMITS, sink, runtime.meter())?;
 
         let retention = settings.age.as_millis() as Millis;
         Ok(Arc::new(Self {

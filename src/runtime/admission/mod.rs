@@ -351,7 +351,9 @@ impl Runtime {
     /// Tells the metrics how long callers wait, and the engine how late heartbeats may therefore
     /// be.
     fn publish_queue_delay(&self, delay: Duration) {
-        metrics::gauge!(names::QUEUE_DELAY).set(delay.as_secs_f64());
+        self.meter
+            .gauge(names::QUEUE_DELAY, &[])
+            .set(delay.as_secs_f64());
 
         // The long wait of a flood must not keep the dead instances of others listed.
         let small_request_delay = self.admission.scheduler.small_request_delay();

@@ -366,7 +366,7 @@ mod tests {
 
     #[test]
     fn charges_follow_the_caller_and_end_with_the_connection() {
-        let budget = Budget::new(MIB, MIB);
+        let budget = Budget::new(MIB, MIB, Default::default());
         let account = connect(&budget);
         let _request = account.begin_request();
         account.settle(STEP_BYTES, false);
@@ -384,7 +384,7 @@ mod tests {
 
     #[test]
     fn a_request_becomes_a_stream_without_a_poll_of_its_connection() {
-        let budget = Budget::new(MIB, MIB);
+        let budget = Budget::new(MIB, MIB, Default::default());
         let account = connect(&budget);
         account.charge_to(&ann());
         let _request = account.begin_request();
@@ -398,7 +398,7 @@ mod tests {
 
     #[test]
     fn answered_requests_leave_no_charge_behind() {
-        let budget = Budget::new(MIB, MIB);
+        let budget = Budget::new(MIB, MIB, Default::default());
         let account = connect(&budget);
         for _ in 0..1_000 {
             drop(account.begin_request());
@@ -409,7 +409,7 @@ mod tests {
 
     #[test]
     fn a_caller_at_its_limits_can_still_connect_an_sdk_and_send_a_few_requests() {
-        let budget = Budget::new(MIB, MIB);
+        let budget = Budget::new(MIB, MIB, Default::default());
         let idle = Vec::from_iter(std::iter::repeat_with(|| connect(&budget)).take(17));
         for account in &idle {
             account.charge_to(&ann());

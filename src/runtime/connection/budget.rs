@@ -25,7 +25,10 @@ use super::{
     Connection, MemoryAccount,
     ledger::{Ledger, MemoryClass, Usage},
 };
-use crate::{QuotaKey, metrics::names};
+use crate::{
+    QuotaKey,
+    metrics::{Meter, names},
+};
 
 /// Messages up to this length reserve nothing.
 const SHORT_MESSAGE_BYTES: usize = 16 * 1024;
@@ -73,6 +76,7 @@ impl BudgetError {
 #[derive(Debug)]
 pub(super) struct Budget {
     connection_limit: usize,
+    meter: Meter,
     /// Locked after the state of an account.
     pub(super) ledger: Mutex<Ledger>,
     /// Notified when a caller is at a limit.
@@ -81,9 +85,10 @@ pub(super) struct Budget {
 
 impl Budget {
     /// Creates the budget from the limits in bytes for each `connection` and for the whole `node`.
-    pub(super) fn new(connection: usize, node: usize) -> Arc<Self> {
+    pub(super) fn new(connection: usize, node: usize, meter: Meter) -> Arc<Self> {
         Arc::new(Self {
             connection_limit: connection,
+            meter,
             ledger: Mutex::new(Ledger::new(node)),
             shortage: Notify::new(),
         })
@@ -105,7 +110,9 @@ impl Budget {
     }
 
     pub(super) fn reject(&self, ledger: &Ledger, class: MemoryClass) -> BudgetError {
-        ::metrics::counter!(names::REJECTED_MESSAGES, "budget" => "node").increment(1);
+        self.meter
+            .counter(names::REJECTED_MESSAGES, &[("budget", "node")])
+            .increment(1);
         self.shortage.notify_one();
         BudgetError::Node(ledger.capacity, class)
     }
@@ -154,7 +161,10 @@ impl ReservedBytes {
         let for_connection = bytes.min(budget.connection_limit);
         let reserved = state.reserved - self.for_connection + for_connection;
         if reserved > budget.connection_limit {
-            ::metrics::counter!(names::REJECTED_MESSAGES, "budget" => "connection").increment(1);
+            budget
+                .meter
+                .counter(names::REJECTED_MESSAGES, &[("budget", "connection")])
+                .increment(1);
             return Err(BudgetError::Connection(budget.connection_limit));
         }
 
@@ -395,7 +405,7 @@ mod tests {
 
     #[test]
     fn a_reservation_is_released_and_a_rejected_message_reserves_nothing() {
-        let budget = Budget::new(2 * MIB, 4 * MIB);
+        let budget = Budget::new(2 * MIB, 4 * MIB, Meter::default());
         let (one, other) = (connect(&budget), connect(&budget));
         let first = reserve(&one, 2 * MIB).expect("free");
         assert_eq!(
@@ -418,7 +428,7 @@ mod tests {
 
     #[test]
     fn what_a_request_becomes_adds_up_and_is_limited_even_if_it_is_alone() {
-        let connection = connect(&Budget::new(4 * MIB, 4 * MIB));
+        let connection = connect(&Budget::new(4 * MIB, 4 * MIB, Meter::default()));
         let begin =
             || RequestMemory::within(&connection, QuotaKey::User("ann".into()), Purpose::Work);
 
@@ -438,7 +448,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_response_keeps_its_reservation_until_it_is_sent() {
-        let connection = connect(&Budget::new(MIB, MIB));
+        let connection = connect(&Budget::new(MIB, MIB, Meter::default()));
         let mut body = reserve(&connection, MIB)
             .expect("free")
             .hold(Response::new(Body::from(vec![7; MIB])))

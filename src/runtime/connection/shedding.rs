@@ -156,7 +156,10 @@ impl Connections {
 
     /// Closes a connection. If it has registered instances, only ends its unfinished requests.
     fn shed_connection(&self, connection: &Connection) {
-        ::metrics::counter!(names::SHED_CONNECTIONS).increment(1);
+        self.runtime()
+            .meter()
+            .counter(names::SHED_CONNECTIONS, &[])
+            .increment(1);
         if self.is_provider(connection) {
             connection.memory.shed_requests();
         } else {

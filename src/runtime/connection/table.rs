@@ -181,6 +181,11 @@ impl Connections {
     ) -> Arc<Self> {
         Arc::new(Self {
             acks: AckQueue::new(runtime.clone(), metrics),
+            budget: Budget::new(
+                settings.connection_budget,
+                settings.node_budget,
+                runtime.meter().clone(),
+            ),
             runtime,
             settings,
             table: RwLock::new(ConnectionTable {
@@ -194,7 +199,6 @@ impl Connections {
             transports: Mutex::default(),
             sockets: Quota::new(settings.sockets),
             watch_slots: Quota::new(limits::WATCHES),
-            budget: Budget::new(settings.connection_budget, settings.node_budget),
             config_watches: Arc::default(),
             service_watches: Arc::default(),
             discovery_readers: Arc::default(),
@@ -496,7 +500,10 @@ impl Connections {
         let was_set_up = matches!(before, ConnectionPhase::Registered { .. });
         let looks_like_plain_http = !was_set_up && reason == CloseReason::TransportEnded;
         if !looks_like_plain_http {
-            ::metrics::counter!(names::DISCONNECTIONS, "reason" => reason.name()).increment(1);
+            self.runtime
+                .meter()
+                .counter(names::DISCONNECTIONS, &[("reason", reason.name())])
+                .increment(1);
         }
 
         let was_watcher = self.table.read().watchers.contains_key(&connection.id);
@@ -910,7 +917,10 @@ impl Connections {
             }
             SuspicionAction::Suspect => {
                 tracing::info!(connection = %client, "suspected a provider that does not answer");
-                ::metrics::counter!(names::SUSPICIONS).increment(1);
+                self.runtime
+                    .meter()
+                    .counter(names::SUSPICIONS, &[])
+                    .increment(1);
                 Input::Suspect(client)
             }
             SuspicionAction::Clear => {

@@ -1,21 +1,22 @@
 //! Metrics about the cluster and the replication. A single node has them too, so that alert rules
 //! need no special case.
 
-use metrics::{counter, gauge};
 use roster_engine::{membership::Cluster, node::Stats};
 use roster_wire::peer::{MemberState, Phase};
 
-use crate::metrics::names;
+use crate::metrics::{Meter, names};
 
 /// Copies the engine's numbers about members and Distro into the metrics recorder, before a scrape.
-pub(super) fn publish(stats: &Stats, cluster: &Cluster) {
-    publish_peers(cluster);
-    publish_distro(stats);
+pub(super) fn publish(meter: &Meter, stats: &Stats, cluster: &Cluster) {
+    publish_peers(meter, cluster);
+    publish_distro(meter, stats);
 }
 
 /// Publishes the phase of this node, and how it sees the other members.
-fn publish_peers(cluster: &Cluster) {
-    gauge!(names::START_TIME).set(cluster.this.since as f64 / 1_000.0);
+fn publish_peers(meter: &Meter, cluster: &Cluster) {
+    meter
+        .gauge(names::START_TIME, &[])
+        .set(cluster.this.since as f64 / 1_000.0);
 
     let phases = [
         ("starting", Phase::Loading),
@@ -23,7 +24,9 @@ fn publish_peers(cluster: &Cluster) {
         ("stopping", Phase::Leaving),
     ];
     for (name, phase) in phases {
-        gauge!(names::PHASE, "phase" => name).set(f64::from(u8::from(cluster.phase == phase)));
+        meter
+            .gauge(names::PHASE, &[("phase", name)])
+            .set(f64::from(u8::from(cluster.phase == phase)));
     }
 
     for (name, state) in [
@@ -36,15 +39,17 @@ fn publish_peers(cluster: &Cluster) {
             .iter()
             .filter(|peer| peer.state == state)
             .count();
-        gauge!(names::PEERS, "state" => name).set(count as f64);
+        meter
+            .gauge(names::PEERS, &[("state", name)])
+            .set(count as f64);
     }
 
     let skewed = cluster.peers.iter().filter(|peer| peer.skewed).count();
-    gauge!(names::PEERS_SKEWED).set(skewed as f64);
+    meter.gauge(names::PEERS_SKEWED, &[]).set(skewed as f64);
 }
 
 /// Publishes the numbers about the replication of ephemeral instances.
-fn publish_distro(stats: &Stats) {
+fn publish_distro(meter: &Meter, stats: &Stats) {
     let distro = stats.distro;
     let gauges = [
         (names::DISTRO_RECORDS, distro.records),
@@ -53,7 +58,7 @@ fn publish_distro(stats: &Stats) {
         (names::DISTRO_PENDING, distro.pending),
     ];
     for (name, value) in gauges {
-        gauge!(name).set(value as f64);
+        meter.gauge(name, &[]).set(value as f64);
     }
 
     for (result, value) in [
@@ -61,7 +66,9 @@ fn publish_distro(stats: &Stats) {
         ("taken", distro.taken),
         ("stale", distro.stale),
     ] {
-        counter!(names::DISTRO_STATES, "result" => result).absolute(value);
+        meter
+            .counter(names::DISTRO_STATES, &[("result", result)])
+            .absolute(value);
     }
 
     let counters = [
@@ -73,7 +80,7 @@ fn publish_distro(stats: &Stats) {
         (names::DISTRO_CLAIMED, distro.claimed),
     ];
     for (name, value) in counters {
-        counter!(name).absolute(value);
+        meter.counter(name, &[]).absolute(value);
     }
 }
 
@@ -163,7 +170,7 @@ mod tests {
             "roster_distro_claimed_total 113",
         ];
 
-        let metrics = Metrics::install().expect("a recorder");
+        let metrics = Metrics::new(&Meter::default());
         let rendered = metrics.render(&stats(), &cluster(), 0);
 
         for line in expected {

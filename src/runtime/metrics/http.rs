@@ -8,11 +8,13 @@ use std::{
     sync::{Arc, OnceLock},
 };
 
-use metrics::{Counter, counter};
+use metrics::Counter;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use crate::metrics::{duration::DurationHistogram, names, text::PrometheusText, timer::Timer};
+use crate::metrics::{
+    Meter, duration::DurationHistogram, names, text::PrometheusText, timer::Timer,
+};
 
 /// The classes of status codes. `none` means that there was no response.
 const CLASSES: [&str; 5] = ["2xx", "3xx", "4xx", "5xx", "none"];
@@ -56,6 +58,7 @@ impl HttpDurations {
 pub struct HttpCounter(Arc<Series>);
 
 struct Series {
+    meter: Meter,
     operation: &'static str,
     api: &'static str,
     path: &'static str,
@@ -76,6 +79,7 @@ pub struct RequestGuard<'a> {
 impl HttpCounter {
     /// Creates the counter for one route. Routes of the same operation and API share their series.
     pub(super) fn new(
+        meter: &Meter,
         operation: &'static str,
         api: &'static str,
         path: &'static str,
@@ -89,6 +93,7 @@ impl HttpCounter {
                 .or_default(),
         );
         Self(Arc::new(Series {
+            meter: meter.clone(),
             operation,
             api,
             path,
@@ -133,6 +138,7 @@ impl RequestGuard<'_> {
 impl Drop for RequestGuard<'_> {
     fn drop(&mut self) {
         let Series {
+            meter,
             operation,
             api,
             path,
@@ -143,11 +149,13 @@ impl Drop for RequestGuard<'_> {
 
         let class = class_index(self.status);
         let counter = classes[class].get_or_init(|| {
-            counter!(
+            meter.counter(
                 names::HTTP_REQUESTS,
-                "operation" => *operation,
-                "api" => *api,
-                "status" => CLASSES[class],
+                &[
+                    ("operation", operation),
+                    ("api", api),
+                    ("status", CLASSES[class]),
+                ],
             )
         });
         counter.increment(1);
@@ -174,7 +182,7 @@ mod tests {
     use super::*;
 
     fn class(end: impl FnOnce(RequestGuard<'_>)) -> Vec<usize> {
-        let counter = HttpCounter::new("test", "v1", "/test", Arc::default());
+        let counter = HttpCounter::new(&Meter::default(), "test", "v1", "/test", Arc::default());
         end(counter.begin("GET"));
         (0..CLASSES.len())
             .filter(|class| counter.0.classes[*class].get().is_some())
@@ -209,7 +217,7 @@ mod tests {
     #[test]
     fn unknown_methods_are_counted_together() {
         let durations = Arc::new(HttpDurations::default());
-        let counter = HttpCounter::new("test", "v1", "/test", durations.clone());
+        let counter = HttpCounter::new(&Meter::default(), "test", "v1", "/test", durations.clone());
         for method in ["GET", "BREW", "get", "WHEN"] {
             counter.begin(method).answered(200);
         }
@@ -225,7 +233,8 @@ mod tests {
     #[test]
     fn the_routes_of_an_operation_share_one_histogram_for_each_api() {
         let durations = Arc::new(HttpDurations::default());
-        let route = |api, path| HttpCounter::new("test", api, path, durations.clone());
+        let route =
+            |api, path| HttpCounter::new(&Meter::default(), "test", api, path, durations.clone());
         route("v1", "/a").begin("GET").answered(200);
         route("v1", "/b").begin("POST").answered(404);
         route("v2", "/c").begin("GET").answered(200);

@@ -1,6 +1,6 @@
 //! Metrics in the format of Prometheus.
 //!
-//! This module owns the recorder. The core only counts in plain numbers, which are read when the
+//! Each node has its own [`Meter`]. The core only counts in plain numbers, which are read when the
 //! metrics are requested. Clients cannot create new label values there. The gauges that name
 //! namespaces and services are written anew for each scrape, with [`GaugeText`].
 
@@ -10,6 +10,7 @@ mod cluster;
 mod duration;
 mod http;
 mod machine;
+mod meter;
 mod nacos;
 pub mod names;
 mod text;
@@ -19,8 +20,8 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 pub use http::{HttpCounter, RequestGuard, UNKNOWN};
 pub use machine::{MachineUsage, resident_bytes};
-use metrics::{Counter, Histogram, counter, gauge, histogram};
-use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
+pub use meter::Meter;
+pub use metrics::{Counter, Gauge, Histogram};
 pub use nacos::render as render_as_nacos;
 use parking_lot::Mutex;
 use roster_engine::{membership::Cluster, node::Stats, registry::Change};
@@ -38,21 +39,6 @@ use crate::{
     write_queue::QueueKind,
 };
 
-/// Buckets for the push delay, in seconds. A push usually takes milliseconds, and a retried one
-/// takes seconds.
-const PUSH_DELAY_BUCKETS: [f64; 14] = [
-    0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 30.0,
-];
-
-/// Buckets for the delay of health checks, in seconds. A node that has time begins them within
-/// milliseconds.
-const PROBE_DELAY_BUCKETS: [f64; 7] = [0.002, 0.01, 0.05, 0.1, 0.5, 1.0, 2.5];
-
-/// Buckets for the duration of proposals, in seconds. SDKs give up after 3 s.
-const PROPOSAL_BUCKETS: [f64; 11] = [
-    0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.5,
-];
-
 /// The result of a unary request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestResult {
@@ -64,9 +50,9 @@ pub enum RequestResult {
     Error,
 }
 
-/// The recorder, with the metrics that are updated at each request.
+/// The meter of a node, with the metrics that are updated at each request.
 pub struct Metrics {
-    prometheus: PrometheusHandle,
+    meter: Meter,
     push_delay: Histogram,
     /// In the order of [`TYPES`], followed by the series for all other types.
     requests: Vec<GrpcSeries>,
@@ -87,9 +73,10 @@ struct GrpcSeries {
 }
 
 impl GrpcSeries {
-    fn new(kind: &'static str) -> Self {
-        let results = ["ok", "rejected", "error"]
-            .map(|result| counter!(names::GRPC_REQUESTS, "type" => kind, "result" => result));
+    fn new(meter: &Meter, kind: &'static str) -> Self {
+        let results = ["ok", "rejected", "error"].map(|result| {
+            meter.counter(names::GRPC_REQUESTS, &[("type", kind), ("result", result)])
+        });
         Self {
             kind,
             results,
@@ -123,37 +110,39 @@ const TYPES: [RequestType; 19] = [
 ];
 
 impl Metrics {
-    /// Installs the global Prometheus recorder of this process, and creates the `Metrics` of one
-    /// node. Later calls reuse the recorder, so that tests can start several nodes in one process.
-    pub fn install() -> Result<Arc<Self>, BuildError> {
+    /// Registers the series that exist from the start of a node.
+    pub fn new(meter: &Meter) -> Arc<Self> {
         const NO_ERROR_CODE: i32 = 0;
-        let prometheus = install_recorder()?;
-        gauge!(names::BUILD_INFO, "version" => env!("CARGO_PKG_VERSION")).set(1.0);
+        meter
+            .gauge(names::BUILD_INFO, &[("version", env!("CARGO_PKG_VERSION"))])
+            .set(1.0);
 
         let mut requests = Vec::new();
         let mut request_timers = BTreeMap::new();
         for kind in TYPES {
-            requests.push(GrpcSeries::new(kind.name()));
+            requests.push(GrpcSeries::new(meter, kind.name()));
             // Each timer exists before its first request. Otherwise a dashboard that adds up gRPC
             // and HTTP requests would show nothing.
             request_timers.insert((kind.name(), NO_ERROR_CODE), Timer::new(Instant::now()));
         }
-        requests.push(GrpcSeries::new("other"));
+        requests.push(GrpcSeries::new(meter, "other"));
 
         // These counters start at zero, or Prometheus would not see their first increase.
         for &output in QueueKind::VARIANTS {
-            counter!(names::DROPPED_ENTRIES, "output" => output).increment(0);
+            meter
+                .counter(names::DROPPED_ENTRIES, &[("output", output)])
+                .increment(0);
         }
 
-        Ok(Arc::new(Self {
-            prometheus,
-            push_delay: histogram!(names::PUSH_DELAY),
+        Arc::new(Self {
+            meter: meter.clone(),
+            push_delay: meter.histogram(names::PUSH_DELAY),
             requests,
             machine: Machine::new(),
             http_durations: Arc::default(),
             calls: Mutex::new(request_timers),
             pushes: Mutex::new(Timer::new(Instant::now())),
-        }))
+        })
     }
 
     /// Counts a unary gRPC request by its type and outcome, and records its duration from `since`
@@ -194,7 +183,13 @@ impl Metrics {
         api: &'static str,
         path: &'static str,
     ) -> HttpCounter {
-        HttpCounter::new(operation, api, path, self.http_durations.clone())
+        HttpCounter::new(
+            &self.meter,
+            operation,
+            api,
+            path,
+            self.http_durations.clone(),
+        )
     }
 
     /// Records the time from a change to the ack of a subscriber.
@@ -220,9 +215,9 @@ impl Metrics {
     /// Copies the given numbers of the node into the recorder, and returns its metrics in the text
     /// format of Prometheus.
     pub fn render(&self, stats: &Stats, cluster: &Cluster, connections: usize) -> String {
-        publish(stats, connections);
-        cluster::publish(stats, cluster);
-        let mut page = PrometheusText(without_removed_peers(&self.prometheus.render()));
+        publish(&self.meter, stats, connections);
+        cluster::publish(&self.meter, stats, cluster);
+        let mut page = PrometheusText(without_removed_peers(&self.meter.render()));
 
         // The counters of the recorder have no fractions.
         page.begin(names::LOCK_HELD);
@@ -271,7 +266,7 @@ impl Metrics {
     /// Each comes with the name of its listener: `clients` or `nodes`. Renders all metrics to read
     /// these values. Empty without TLS.
     pub fn certificate_expiries(&self) -> Vec<(&'static str, Duration)> {
-        let page = self.prometheus.render();
+        let page = self.meter.render();
         let expiry = |listener: &'static str| {
             let start = format!(
                 "{}{{listener=\"{listener}\"}} ",
@@ -293,7 +288,7 @@ impl Metrics {
     /// Folds the recorded samples into their histograms. Call this every few seconds, or the
     /// samples use more and more memory.
     pub fn upkeep(&self) {
-        self.prometheus.run_upkeep();
+        self.meter.upkeep();
     }
 }
 
@@ -305,47 +300,9 @@ fn without_removed_peers(page: &str) -> String {
         .collect()
 }
 
-/// Registers the help text of each metric with the recorder.
-fn describe() {
-    for &names::MetricDescription {
-        name, kind, help, ..
-    } in names::ALL
-    {
-        match kind {
-            names::MetricKind::Counter => metrics::describe_counter!(name, help),
-            names::MetricKind::Gauge => metrics::describe_gauge!(name, help),
-            names::MetricKind::Histogram => metrics::describe_histogram!(name, help),
-        }
-    }
-}
-
-/// Installs the global Prometheus recorder at the first call, and returns its handle.
-fn install_recorder() -> Result<PrometheusHandle, BuildError> {
-    static INSTALLED: Mutex<Option<PrometheusHandle>> = Mutex::new(None);
-    let mut installed = INSTALLED.lock();
-    if let Some(handle) = &*installed {
-        return Ok(handle.clone());
-    }
-
-    let histograms: [(&str, &[f64]); 3] = [
-        (names::PUSH_DELAY, &PUSH_DELAY_BUCKETS),
-        (names::PROBE_DELAY, &PROBE_DELAY_BUCKETS),
-        (names::RAFT_PROPOSAL_DURATION, &PROPOSAL_BUCKETS),
-    ];
-    let mut builder = PrometheusBuilder::new();
-    for (name, buckets) in histograms {
-        builder = builder.set_buckets_for_metric(Matcher::Full(name.into()), buckets)?;
-    }
-
-    let handle = builder.install_recorder()?;
-    describe();
-    *installed = Some(handle.clone());
-    Ok(handle)
-}
-
 /// Copies the engine's numbers about the registry, pushes and health into the metrics recorder,
 /// before a scrape.
-fn publish(stats: &Stats, connections: usize) {
+fn publish(meter: &Meter, stats: &Stats, connections: usize) {
     let size = stats.size;
     let gauges = [
         (names::CONNECTIONS, connections),
@@ -359,21 +316,25 @@ fn publish(stats: &Stats, connections: usize) {
         (names::LARGE_LISTS, stats.pushes.large_lists),
     ];
     for (name, value) in gauges {
-        gauge!(name).set(value as f64);
+        meter.gauge(name, &[]).set(value as f64);
     }
-    gauge!(names::LOCK_HOLD_MAX).set(stats.longest_hold);
+    meter
+        .gauge(names::LOCK_HOLD_MAX, &[])
+        .set(stats.longest_hold);
 
     for (kind, value) in Change::VARIANTS.iter().copied().zip(stats.changes) {
-        counter!(names::CHANGES, "change" => kind).absolute(value);
+        meter
+            .counter(names::CHANGES, &[("change", kind)])
+            .absolute(value);
     }
-    publish_pushes(stats);
-    publish_health(stats);
+    publish_pushes(meter, stats);
+    publish_health(meter, stats);
 }
 
 /// Publishes how many pushes were sent, and how many ended with each result.
-fn publish_pushes(stats: &Stats) {
+fn publish_pushes(meter: &Meter, stats: &Stats) {
     let pushes = stats.pushes;
-    counter!(names::PUSHES_SENT).absolute(pushes.sent);
+    meter.counter(names::PUSHES_SENT, &[]).absolute(pushes.sent);
 
     let results = [
         ("acked", pushes.acked),
@@ -383,12 +344,14 @@ fn publish_pushes(stats: &Stats) {
         ("oversized", pushes.oversized),
     ];
     for (result, value) in results {
-        counter!(names::PUSHES, "result" => result).absolute(value);
+        meter
+            .counter(names::PUSHES, &[("result", result)])
+            .absolute(value);
     }
 }
 
 /// Publishes the results of probes, and how often probes and missed heartbeats changed an instance.
-fn publish_health(stats: &Stats) {
+fn publish_health(meter: &Meter, stats: &Stats) {
     let probes = stats.probes;
     let results = [
         ("passed", probes.passed),
@@ -398,20 +361,24 @@ fn publish_health(stats: &Stats) {
         ("skipped", probes.skipped),
     ];
     for (result, value) in results {
-        counter!(names::PROBES, "result" => result).absolute(value);
+        meter
+            .counter(names::PROBES, &[("result", result)])
+            .absolute(value);
     }
 
     for (to, value) in [
         ("unhealthy", probes.unhealthy),
         ("healthy", probes.recovered),
     ] {
-        counter!(names::PROBE_CHANGES, "to" => to).absolute(value);
+        meter
+            .counter(names::PROBE_CHANGES, &[("to", to)])
+            .absolute(value);
     }
 
     for (to, value) in [
         ("unhealthy", stats.health.unhealthy),
         ("removed", stats.health.removed),
     ] {
-        counter!(names::EXPIRED, "to" => to).absolute(value);
+        meter.counter(names::EXPIRED, &[("to", to)]).absolute(value);
     }
 }

@@ -20,7 +20,7 @@ use std::{
 
 use compact_str::format_compact;
 pub use http::parse_header;
-use metrics::{Histogram, histogram};
+use metrics::Histogram;
 use parking_lot::Mutex;
 use roster_engine::{
     health::{ProbeId, ScheduledProbe},
@@ -54,11 +54,12 @@ impl Prober {
     pub fn new(runtime: Arc<Runtime>, targets: ProbeTargets) -> Self {
         let running = Mutex::default();
         let lookups = Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS));
+        let delay = runtime.meter().histogram(names::PROBE_DELAY);
         Self {
             runtime,
             running,
             lookups,
-            delay: histogram!(names::PROBE_DELAY),
+            delay,
             targets,
         }
     }

@@ -3,7 +3,6 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
-use metrics::gauge;
 use roster_cluster::peer::PeerTls;
 use roster_model::HostPort;
 use roster_net::tls::{Renewal, TlsCredentials, TlsError, TlsFiles};
@@ -166,7 +165,9 @@ impl CertificateWatch {
         self.expires = credentials.expires();
         self.warned = None;
         let listener = self.port.label();
-        gauge!(names::CERTIFICATE_EXPIRATION, "listener" => listener)
+        self.runtime
+            .meter()
+            .gauge(names::CERTIFICATE_EXPIRATION, &[("listener", listener)])
             .set(self.expires.as_secs_f64());
         tracing::info!(expires = %date(self.expires), "loaded the certificate for {listener}");
         let Port::Clients { address, .. } = &self.port else {

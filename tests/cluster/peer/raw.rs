@@ -12,6 +12,7 @@ use roster_net::grpc::{
     peer_client::PeerClient,
     peer_server::{Peer, PeerServer},
 };
+use roster_runtime::metrics::Meter;
 use roster_wire::{peer::Phase, proto::peer as proto};
 use tokio::sync::mpsc;
 use tokio_stream::{StreamExt, wrappers::ReceiverStream};
@@ -84,6 +85,10 @@ impl Core for NoNode {
 
     fn steady_time(&self) -> SteadyTime {
         SteadyTime(0)
+    }
+
+    fn meter(&self) -> Meter {
+        Meter::default()
     }
 }
 

@@ -15,7 +15,7 @@ use roster_model::{
     Attributes, ClientId, HybridTime, Incarnation, NodeId, PublicationId, PublicationState,
     ServiceKey, SteadyTime, Suffrage, Version,
 };
-use roster_runtime::{DataDir, Runtime};
+use roster_runtime::{DataDir, Runtime, metrics::Meter};
 pub use roster_test_support::DEADLINE;
 use roster_wire::peer::Message;
 use tempfile::TempDir;
@@ -52,6 +52,10 @@ impl Core for RecordingRuntime {
 
     fn cluster(&self) -> Arc<Cluster> {
         self.runtime.cluster()
+    }
+
+    fn meter(&self) -> Meter {
+        self.runtime.meter().clone()
     }
 
     fn steady_time(&self) -> SteadyTime {

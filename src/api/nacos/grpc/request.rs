@@ -265,7 +265,11 @@ impl UnaryService {
         let connection = caller.connection;
         let body = body_of(payload);
         if self.must_shed(kind, connection, body) {
-            metrics::counter!(names::REJECTED_MESSAGES, "budget" => "backlog").increment(1);
+            self.connections
+                .runtime()
+                .meter()
+                .counter(names::REJECTED_MESSAGES, &[("budget", "backlog")])
+                .increment(1);
             return Err(overloaded(Some(kind), connection, BudgetError::Backlog));
         }
 

@@ -70,7 +70,7 @@ impl TestClient {
             sockets: 8,
             metadata: 1 << 10,
         };
-        let metrics = Metrics::install().expect("metrics");
+        let metrics = Metrics::new(runtime.meter());
         let connections = Connections::new(runtime, metrics.clone(), settings);
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
         let transport = connections.accept(address, address).expect("room");
@@ -89,7 +89,7 @@ impl TestClient {
             caught_up: Mutex::default(),
         });
         let (runtime, own) = (connections.runtime().clone(), group.clone());
-        let audit = AuditTrail::start(directory.path()).expect("a thread");
+        let audit = AuditTrail::start(directory.path(), runtime.meter()).expect("a thread");
         let authorizer =
             Authorizer::new(AuthMode::Off, runtime, own, audit).expect("random numbers");
         let unary = UnaryService {

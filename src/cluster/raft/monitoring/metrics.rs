@@ -2,31 +2,40 @@
 
 use std::time::Duration;
 
-use metrics::{counter, gauge, histogram};
 use roster_engine::node::Reply;
 use roster_model::{ProblemKind, RaftPart, RaftRole, Suffrage};
-use roster_runtime::metrics::names;
+use roster_runtime::metrics::{Meter, names};
 use strum::VariantArray;
 
 use crate::raft::{GroupError, KnownMember, Status};
 
 /// Sets the gauges that describe the state of the group.
-pub fn publish_metrics(status: &Status) {
+pub fn publish_metrics(meter: &Meter, status: &Status) {
     for part in RaftPart::VARIANTS {
         let name: &str = part.into();
-        gauge!(names::RAFT_STATE, "state" => name).set(flag(status.part == *part));
+        meter
+            .gauge(names::RAFT_STATE, &[("state", name)])
+            .set(flag(status.part == *part));
     }
     for kind in ProblemKind::known() {
         let has_problem = status.problems.iter().any(|problem| problem.kind() == kind);
-        gauge!(names::RAFT_PROBLEM, "kind" => kind.name()).set(flag(has_problem));
+        meter
+            .gauge(names::RAFT_PROBLEM, &[("kind", kind.name())])
+            .set(flag(has_problem));
     }
 
     // A node on which Raft does not run reports zeros.
     let this_node = status.member.clone().unwrap_or_default();
     let has_leader = this_node.is_led();
-    gauge!(names::RAFT_IS_LEADER).set(flag(this_node.role == RaftRole::Leader && has_leader));
-    gauge!(names::RAFT_HAS_LEADER).set(flag(has_leader));
-    gauge!(names::RAFT_TERM).set(this_node.term as f64);
+    meter
+        .gauge(names::RAFT_IS_LEADER, &[])
+        .set(flag(this_node.role == RaftRole::Leader && has_leader));
+    meter
+        .gauge(names::RAFT_HAS_LEADER, &[])
+        .set(flag(has_leader));
+    meter
+        .gauge(names::RAFT_TERM, &[])
+        .set(this_node.term as f64);
 
     let indexes = [
         (names::RAFT_LAST_LOG_INDEX, this_node.last),
@@ -36,7 +45,7 @@ pub fn publish_metrics(status: &Status) {
         (names::RAFT_PURGED_INDEX, this_node.purged),
     ];
     for (name, index) in indexes {
-        gauge!(name).set(index.unwrap_or_default() as f64);
+        meter.gauge(name, &[]).set(index.unwrap_or_default() as f64);
     }
 
     for suffrage in ["voter", "learner", "non-voter"] {
@@ -45,16 +54,26 @@ pub fn publish_metrics(status: &Status) {
             .iter()
             .filter(|member| suffrage_label(member) == suffrage)
             .count();
-        gauge!(names::RAFT_MEMBERS, "suffrage" => suffrage).set(count as f64);
+        meter
+            .gauge(names::RAFT_MEMBERS, &[("suffrage", suffrage)])
+            .set(count as f64);
     }
 
-    gauge!(names::RAFT_KEYS).set(this_node.pairs as f64);
-    gauge!(names::CLUSTER_VERSION).set(f64::from(this_node.version.0));
+    meter
+        .gauge(names::RAFT_KEYS, &[])
+        .set(this_node.pairs as f64);
+    meter
+        .gauge(names::CLUSTER_VERSION, &[])
+        .set(f64::from(this_node.version.0));
     if let Some(at) = status.last_backup_at {
-        gauge!(names::BACKUP_LAST_SUCCESS).set(Duration::from_millis(at).as_secs_f64());
+        meter
+            .gauge(names::BACKUP_LAST_SUCCESS, &[])
+            .set(Duration::from_millis(at).as_secs_f64());
     }
     // A gauge is a double: it holds 32 bits of the hash exactly, but not 64.
-    gauge!(names::RAFT_HASH).set((this_node.hash >> 32) as f64);
+    meter
+        .gauge(names::RAFT_HASH, &[])
+        .set((this_node.hash >> 32) as f64);
 }
 
 /// The value of a gauge that says yes or no.
@@ -72,7 +91,7 @@ fn suffrage_label(member: &KnownMember) -> &'static str {
 }
 
 /// Counts one proposal that a caller made through this node, and how long it took.
-pub(crate) fn proposed(result: &Result<Reply, GroupError>, took: Duration) {
+pub(crate) fn proposed(meter: &Meter, result: &Result<Reply, GroupError>, took: Duration) {
     let result = match result {
         Ok(_) => "committed",
         Err(GroupError::Rejected(_) | GroupError::Conflict(_) | GroupError::NoMember(_)) => {
@@ -82,6 +101,10 @@ pub(crate) fn proposed(result: &Result<Reply, GroupError>, took: Duration) {
         Err(GroupError::Unknown(_) | GroupError::Partial { .. }) => "unknown",
         Err(GroupError::Busy) => "busy",
     };
-    counter!(names::RAFT_PROPOSALS, "result" => result).increment(1);
-    histogram!(names::RAFT_PROPOSAL_DURATION).record(took.as_secs_f64());
+    meter
+        .counter(names::RAFT_PROPOSALS, &[("result", result)])
+        .increment(1);
+    meter
+        .histogram(names::RAFT_PROPOSAL_DURATION)
+        .record(took.as_secs_f64());
 }

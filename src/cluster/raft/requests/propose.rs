@@ -124,7 +124,7 @@ impl Consensus for Group {
             // The text of a rejection may quote the proposal.
             tracing::debug!(kind, status = %error.status(), "answering a proposal with an error");
         }
-        metrics::proposed(&result, began.elapsed());
+        metrics::proposed(self.runtime.meter(), &result, began.elapsed());
         result
     }
 

@@ -291,8 +291,9 @@ fn runtime(machine: &Machine) -> Arc<Runtime> {
     // enough for the whole run.
     let data = TempDir::new().expect("a directory");
     let data = DataDir::open(data.path()).expect("is usable");
-    let runtime = Runtime::start_with_clock(
+    let runtime = Runtime::start_with(
         clock(machine),
+        Default::default(),
         node::NodeSettings::DEFAULT,
         membership,
         &data,
