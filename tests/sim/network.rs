@@ -143,11 +143,10 @@ impl Network {
             let (from, to) = (index / self.hosts, index % self.hosts);
             from != to && members[from] && members[to]
         };
-        let there = |link: &Link| matches!(link.stream, Stream::Open { .. });
         self.links
             .iter()
             .enumerate()
-            .all(|(index, link)| wanted(index) == there(link))
+            .all(|(index, link)| wanted(index) == link.is_open())
     }
 
     /// Decides what happens to a message on the stream between two hosts.
@@ -185,6 +184,10 @@ impl Network {
 }
 
 impl Link {
+    pub fn is_open(&self) -> bool {
+        matches!(self.stream, Stream::Open { .. })
+    }
+
     /// Most messages arrive within this time.
     pub fn usual_delay(&self) -> Micros {
         self.base * 3 / 2 + self.slowed

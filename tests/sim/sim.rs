@@ -30,6 +30,7 @@ mod pairs;
 mod plan;
 mod properties;
 mod regressions;
+mod returns;
 mod run;
 mod scenarios;
 mod script;

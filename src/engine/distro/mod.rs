@@ -263,7 +263,20 @@ impl Distro {
         let record = self.records.get(number);
         let id = record.id.clone();
         let version = next(record.version());
-        self.add_tombstone(now, &id, version, self.this, cause.clone().into(), members);
+        self.replace_with_tombstone(now, &id, version, cause, members);
+    }
+
+    /// Replaces whatever is known of a publication with a tombstone of this node, and schedules
+    /// that for all members.
+    pub(crate) fn replace_with_tombstone(
+        &mut self,
+        now: Tick,
+        id: &PublicationId,
+        version: Version,
+        cause: &Cause,
+        members: &mut Members,
+    ) {
+        self.add_tombstone(now, id, version, self.this, cause.clone().into(), members);
     }
 
     /// Decides how a received state relates to the local one. `from_owner` is false if a third node

@@ -59,8 +59,8 @@ pub(crate) struct Beats {
     /// All instances that must send heartbeats, each due no later than its timeout. A heartbeat
     /// only stores its time, and the poll reschedules the instance. That keeps heartbeats cheap.
     beating: DelayedTasks<BeatKey, BeatState>,
-    /// When this node last began to run again after a pause, or joined others. All instances count
-    /// as heard then.
+    /// When this node last resumed after a pause, returned from a cut, or joined others. All
+    /// instances count as heard then.
     restarted: Tick,
     /// When [`Beats::poll`] last ran. Only the check of the invariants reads this.
     last_poll: Tick,

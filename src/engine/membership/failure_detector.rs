@@ -102,6 +102,8 @@ pub struct Member {
     pub(super) silent_since: Option<Tick>,
     /// The start of the last silence that has ended, or the last message before a restart.
     last_lost_at: Option<Tick>,
+    /// When a majority of the voters last found the member silent.
+    confirmed_down_at: Option<Tick>,
     /// When another member last confirmed that this silent member is alive.
     witnessed_at: Option<Tick>,
     /// The nodes that the member reports as silent.
@@ -495,6 +497,12 @@ impl Members {
         self.with_incarnation(incarnation).map(Member::contact)
     }
 
+    /// The milliseconds since a majority of the voters last found an incarnation silent. `None` if
+    /// that has never happened.
+    pub(crate) fn since_confirmed_down(&self, now: Tick, member: Incarnation) -> Option<Millis> {
+        Some(now.since(self.with_incarnation(member)?.confirmed_down_at?))
+    }
+
     /// Whether `incarnation` is a member, and its link is broken or its contact is not current.
     pub(crate) fn is_out_of_contact(&self, incarnation: Incarnation) -> bool {
         self.with_incarnation(incarnation).is_some_and(|member| {
@@ -751,6 +759,9 @@ impl Members {
             let is_silent_for_majority = self.is_silent_for_majority(member);
             let is_alive = !is_silent_for_majority && self.is_reachable_for_others(member);
             let member = &mut self.all[index];
+            if is_silent_for_majority {
+                member.confirmed_down_at = Some(now);
+            }
             if is_alive {
                 member.witnessed_at = Some(now);
                 let phase = member.peer.phase;

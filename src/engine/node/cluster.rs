@@ -44,8 +44,8 @@ impl Node {
     /// publishes them to readers.
     ///
     /// If owners have changed or a member is back, HTTP clients are asked to register again,
-    /// because their last write may have gone to another node. If this node was alone until now,
-    /// their heartbeat timeouts restart.
+    /// because their last write may have gone to another node. If this node was alone or had no
+    /// quorum until now, their heartbeat timeouts restart.
     pub(super) fn apply_member_changes(&mut self, now: Now) {
         let before = self
             .distro
@@ -59,15 +59,15 @@ impl Node {
         self.probes
             .apply_member_changes(now.tick, &before, self.members.cluster());
 
-        if !before.has_same_owners(self.members.cluster())
-            || self.members.cluster().has_regained_member(&before)
-        {
+        let has_regained_member = self.members.cluster().has_regained_member(&before);
+        if has_regained_member || !before.has_same_owners(self.members.cluster()) {
             self.beats.mark_all_stale();
         }
 
-        // While this node was alone it took over all HTTP clients, although their heartbeats may
-        // have gone to the others.
-        if before.peers.is_empty() && !self.members.is_alone() {
+        // While this node was alone or cut off, the heartbeats of its HTTP clients may have gone to
+        // the others.
+        let has_joined = before.peers.is_empty() && !self.members.is_alone();
+        if has_joined || (has_regained_member && !before.reaches_majority()) {
             self.beats.restart_timeouts(now.tick);
         }
     }
@@ -82,6 +82,12 @@ impl Node {
         member.progress.stream_opened(now.tick, peer);
         if self.registry.status_digest() != 0 {
             self.status_sync.member_connected(now.tick, peer.node);
+        }
+
+        // After a cut, the member's own stream may open seconds later. An expiry must not spread
+        // until then, because the member cannot forward heartbeats yet.
+        if !self.cluster().reaches_majority() {
+            self.beats.restart_timeouts(now.tick);
         }
         self.apply_member_changes(now);
     }
@@ -300,6 +306,9 @@ impl Node {
             .version(&state.id)
             .is_some_and(|known| known.node == state.version.node);
         match self.distro.compare_state(state, true, &self.registry) {
+            // An expiry is not the result of this write. It arrives again as a replica, and
+            // exception 2 of the merge rule then decides about it.
+            StateComparison::Newer if self.is_expiry(state) => {}
             StateComparison::Newer => self.apply_replica(now, state),
             StateComparison::Older if !is_superseded => return Err(NodeError::Late),
             StateComparison::Older | StateComparison::Ours | StateComparison::Known => {}

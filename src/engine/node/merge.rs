@@ -5,7 +5,7 @@
 //! them, and `node/tests/merge.rs` has a scenario for each. Those that need only the record are in
 //! `Distro::compare_state`.
 
-use roster_model::{Cause, Incarnation, Now, PublicationState, limits};
+use roster_model::{Cause, Incarnation, Instance, Now, PublicationState, Tick, limits};
 
 use crate::{distro::StateComparison, membership::Contact, node::Node};
 
@@ -23,12 +23,8 @@ impl Node {
                     return;
                 }
 
-                // The other half of exception 2: only the owner knows of later heartbeats. So a
-                // replica waits for its decision, and the owner passes on an expiry that it accepts.
                 let owner = self.owner_overruled_by_expiry(state);
-                if owner.is_some_and(|owner| {
-                    owner != from && self.members.contact(owner) == Some(Contact::Current)
-                }) {
+                if owner.is_some_and(|owner| self.leaves_expiry_to_owner(now.tick, owner, from)) {
                     return;
                 }
                 let was_owner = owner == Some(self.cluster().this);
@@ -66,14 +62,45 @@ impl Node {
     /// The owner of a living publication, if `state` says that another node has expired it for lack
     /// of heartbeats. Both sides of a partition may own an HTTP client.
     fn owner_overruled_by_expiry(&self, state: &PublicationState) -> Option<Incarnation> {
-        let is_expiry =
-            state.publication.is_none() && matches!(state.ended, Some(Cause::Silence(_)));
-        if !is_expiry {
+        if !self.is_expiry(state) {
             return None;
         }
         self.distro
             .owner(&state.id)
             .filter(|owner| *owner != state.owner)
+    }
+
+    /// Whether a state would remove an instance here, or make it unhealthy, for lack of heartbeats.
+    pub(super) fn is_expiry(&self, state: &PublicationState) -> bool {
+        if !matches!(state.ended, Some(Cause::Silence(_))) {
+            return false;
+        }
+        let Some(publication) = &state.publication else {
+            return true;
+        };
+
+        let is_healthy = |instances: &[Instance]| instances.iter().any(|instance| instance.healthy);
+        let local = self
+            .registry
+            .numbers(&state.id.service, &state.id.client)
+            .and_then(|(service, client)| self.registry.publisher(service, client));
+        !is_healthy(publication.content.instances())
+            && local.is_some_and(|publisher| is_healthy(publisher.instances()))
+    }
+
+    /// The other half of exception 2: whether to ignore an expiry that the member `from` has sent,
+    /// and that is not the decision of the `owner`.
+    ///
+    /// Only the owner knows of later heartbeats, and it passes on an expiry that it accepts. If the
+    /// owner is lost too, its successor needs time to receive a heartbeat. So an expiry from a
+    /// member that has just returned from a cut does not count for one heartbeat lease.
+    fn leaves_expiry_to_owner(&self, now: Tick, owner: Incarnation, from: Incarnation) -> bool {
+        let has_just_returned = self
+            .members
+            .since_confirmed_down(now, from)
+            .is_some_and(|millis| millis < self.distro.leases.heartbeat);
+        let is_in_contact = self.members.contact(owner) == Some(Contact::Current);
+        owner != from && (is_in_contact || has_just_returned)
     }
 
     /// Whether a received state of the known version must be applied all the same, because it says
@@ -114,19 +141,20 @@ impl Node {
 
     /// Exception 2: keeps the local state of an HTTP client against a newer version, if this node
     /// has received a later heartbeat. The local state then gets a still newer version. Returns
-    /// whether that happened.
+    /// whether the local state stays.
     ///
     /// Heartbeats make no versions, so a node that did not get them may have the newest version.
     fn keep_after_later_heartbeat(&mut self, now: Now, state: &PublicationState) -> bool {
         if !state.id.client.is_address() {
             return false;
         }
-        // Both versions must stem from the same write. A later write always wins.
+        // A later write wins, but not the expiry that has followed it.
         let theirs = state.version;
         let Some(ours) = self.distro.version(&state.id) else {
             return false;
         };
-        if ours.time != theirs.time {
+        let has_missed_write = ours.time != theirs.time;
+        if has_missed_write && !self.is_expiry(state) {
             return false;
         }
 
@@ -139,6 +167,12 @@ impl Node {
         let last_heartbeat = self.time(now).saturating_sub(silence);
         if last_heartbeat <= theirs.heard.millis() {
             return false;
+        }
+
+        // The local content may be older than the missed write, so it must not spread before the
+        // client has registered again. Anti-entropy then brings the expiry back here.
+        if has_missed_write && self.beats.may_be_stale(location.0, location.1) {
+            return true;
         }
 
         // This node heard the client last. Publish the local copy with a version above theirs.

@@ -716,15 +716,19 @@ impl Node {
         }
     }
 
+    /// The time for the version of the current write. A forwarded write counts from when the first
+    /// node received it.
+    fn write_time(&self, now: Now) -> SteadyTime {
+        self.forwarded_write_time
+            .unwrap_or(self.steady_time(now.tick))
+    }
+
     /// If the event wrote or removed a publication, gives it a new version, and schedules it for
     /// all members.
     fn replicate_change(&mut self, now: Now, change: Change, cause: &Cause) {
         let clock = &self.clock;
         let node = self.members.cluster().this.node;
-        // A forwarded write counts from when the first node received it.
-        let written_at = self
-            .forwarded_write_time
-            .unwrap_or(self.steady_time(now.tick));
+        let written_at = self.write_time(now);
         let next_version = |before: Version| match cause {
             Cause::Silence(_) => before.after_timeout(node),
             Cause::Heard | Cause::Unanswered | Cause::Answered => {

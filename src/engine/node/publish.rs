@@ -2,12 +2,12 @@
 //!
 //! Persistent instances are changed by proposals, and reach the registry by [`Input::Committed`].
 
-use std::net::IpAddr;
+use std::{net::IpAddr, sync::Arc};
 
 use compact_str::format_compact;
 use roster_model::{
-    Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, Published, Requester,
-    ServiceKey, SteadyTime,
+    Cause, ClientId, HybridTime, Instance, InstanceId, Now, Publication, PublicationId, Published,
+    Requester, ServiceKey, SteadyTime,
 };
 
 use crate::{
@@ -280,7 +280,9 @@ impl Node {
     ) -> Result<Reply, NodeError> {
         // A client over HTTP has no connection. Any other client is rejected without one.
         let is_address = client.is_address();
-        if !is_address {
+        if is_address {
+            self.supersede_expiry(now, client, service, &cause);
+        } else {
             self.registry.connected(client)?;
         }
         let Some((service_no, client_no)) = self.registry.numbers(service, client) else {
@@ -300,6 +302,29 @@ impl Node {
             was_registered
         });
         Ok(Reply::Deregistered(was_registered))
+    }
+
+    /// Records the deregistration of an instance that has already expired here. After a partition,
+    /// other nodes may have ignored that expiry, but they never ignore a write.
+    fn supersede_expiry(
+        &mut self,
+        now: Now,
+        client: &ClientId,
+        service: &ServiceKey,
+        cause: &Cause,
+    ) {
+        let id = PublicationId {
+            client: client.clone(),
+            service: Arc::new(service.clone()),
+        };
+        if let Some(Cause::Silence(_)) = self.distro.end_cause(&id)
+            && let Some(expiry) = self.distro.version(&id)
+        {
+            let heard = self.clock.lock().issue(now, expiry.heard);
+            let version = expiry.after_write(self.write_time(now), heard, self.cluster().this.node);
+            self.distro
+                .replace_with_tombstone(now.tick, &id, version, cause, &mut self.members);
+        }
     }
 
     /// Gives ids to the instances that asked for generated ones, unique in the cluster (Nacos

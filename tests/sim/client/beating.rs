@@ -12,6 +12,12 @@ const BEAT_PERIOD: Micros = 5 * SECOND;
 const RESPONSE_TIMEOUT: Micros = 4 * SECOND;
 
 impl Client {
+    /// Sends the next requests to this host, for as long as it answers.
+    pub fn turn_to(&mut self, host: usize) {
+        self.roams = false;
+        self.server = host;
+    }
+
     /// Whether the client still waits for the response to this request.
     pub fn awaits(&self, ticket: u64) -> bool {
         self.ticket == Some(ticket)

@@ -2,12 +2,14 @@
 
 use std::sync::Arc;
 
-use roster_model::{Cause, ClientId, CloseReason, PublicationId, PublicationState, limits};
+use roster_model::{
+    Cause, ClientId, CloseReason, PublicationId, PublicationState, Published, Version, limits,
+};
 use roster_wire::peer::Message;
 
 use crate::node::{
     Input, Reply, WriteOperation,
-    tests::nodes::{LEASE, Nodes, address, key},
+    tests::nodes::{LEASE, Nodes, SETTINGS, address, key},
 };
 
 pub(super) const OWNER: usize = 0;
@@ -113,11 +115,7 @@ fn a_replica_leaves_the_expiry_by_another_node_to_the_owner() {
 #[test]
 fn a_later_heartbeat_wins_over_a_newer_expiry() {
     let (mut nodes, state, owner) = beating();
-    let client = state.id.client.clone();
-    nodes.handle(
-        owner,
-        Input::write(client, key("s"), WriteOperation::Beat(None)),
-    );
+    beat(&mut nodes, owner, &state);
 
     let other = (owner + 1) % 3;
     let expiry = expiry_at(&nodes, other, &state);
@@ -128,6 +126,131 @@ fn a_later_heartbeat_wins_over_a_newer_expiry() {
         state_at(&mut nodes, other, state.id.client)
             .is_some_and(|known| known.version > expiry.version)
     );
+}
+
+/// The expiry by a node that has had a write of its own before it.
+fn expiry_after_write(nodes: &Nodes, index: usize, state: &PublicationState) -> PublicationState {
+    let expiry = expiry_at(nodes, index, state);
+    PublicationState {
+        version: Version {
+            time: state.version.time + 1,
+            ..expiry.version
+        },
+        ..expiry
+    }
+}
+
+fn beat(nodes: &mut Nodes, index: usize, state: &PublicationState) {
+    let client = state.id.client.clone();
+    nodes.handle(
+        index,
+        Input::write(client, key("s"), WriteOperation::Beat(None)),
+    );
+}
+
+#[test]
+fn a_later_heartbeat_wins_over_the_expiry_of_a_later_write() {
+    let (mut nodes, state, owner) = beating();
+    let other = (owner + 1) % 3;
+    let expiry = expiry_after_write(&nodes, other, &state);
+    let version_at = |nodes: &mut Nodes, index| {
+        let known = state_at(nodes, index, state.id.client.clone());
+        known.expect("is published").version
+    };
+
+    nodes.cut(owner, other);
+    nodes.pass(3_000);
+    nodes.mend();
+    nodes.pass(1_000);
+    beat(&mut nodes, owner, &state);
+    deliver(&mut nodes, other, owner, expiry.clone());
+    assert_eq!(nodes.count(owner, "s"), 1);
+    assert!(
+        version_at(&mut nodes, owner) < expiry.version,
+        "content that may be stale does not spread"
+    );
+
+    nodes.register_beating(80..81);
+    deliver(&mut nodes, other, owner, expiry.clone());
+    nodes.pass(200);
+    assert_eq!(nodes.counts("s"), [1, 1, 1]);
+    assert!(version_at(&mut nodes, other) > expiry.version);
+}
+
+#[test]
+fn the_answer_to_a_forwarded_heartbeat_spreads_no_expiry() {
+    let (mut nodes, state, owner) = beating();
+    let expiry = expiry_after_write(&nodes, (owner + 1) % 3, &state);
+
+    beat(&mut nodes, owner, &state);
+    nodes.handle(owner, Input::Learn(Arc::new(expiry)));
+    assert_eq!(nodes.count(owner, "s"), 1);
+}
+
+#[test]
+fn a_deregistration_reaches_the_nodes_that_have_ignored_an_expiry() {
+    let (mut nodes, state, owner) = beating();
+    let other = (owner + 1) % 3;
+    let expiry = expiry_at(&nodes, owner, &state);
+    deliver(&mut nodes, owner, other, expiry);
+    assert_eq!((nodes.count(owner, "s"), nodes.count(other, "s")), (1, 0));
+
+    let client = state.id.client;
+    nodes.handle(
+        other,
+        Input::write(client, key("s"), WriteOperation::Deregister),
+    );
+    nodes.pass(200);
+    assert_eq!(nodes.counts("s"), [0, 0, 0]);
+}
+
+/// An instance with its own timeouts has no lease, so it is unhealthy before it is removed.
+#[test]
+fn another_node_cannot_make_an_instance_unhealthy_that_beats_at_its_owner() {
+    let (mut nodes, state, owner) = beating();
+    let (other, replica) = ((owner + 1) % 3, (owner + 2) % 3);
+    let mut publication = state.publication.clone().expect("is published");
+    let Published::One(instance) = &mut publication.content else {
+        panic!("one instance")
+    };
+    instance.healthy = false;
+    let unhealthy = PublicationState {
+        publication: Some(publication),
+        ..expiry_after_write(&nodes, other, &state)
+    };
+
+    beat(&mut nodes, owner, &state);
+    for index in [replica, owner] {
+        deliver(&mut nodes, other, index, unhealthy.clone());
+        let known = state_at(&mut nodes, index, state.id.client.clone());
+        assert_eq!(known.expect("is known").publication, state.publication);
+    }
+}
+
+#[test]
+fn an_expiry_from_a_member_that_has_just_returned_waits_for_one_lease() {
+    let (mut nodes, state, owner) = beating();
+    let (other, replica) = ((owner + 1) % 3, (owner + 2) % 3);
+    let expiry = expiry_after_write(&nodes, other, &state);
+
+    nodes.cut(other, owner);
+    nodes.cut(other, replica);
+    nodes.pass(4_000);
+    nodes.mend();
+    nodes.pass(500);
+    nodes.cut(owner, other);
+    nodes.cut(owner, replica);
+    // Neither node learns of the other's takeover or expiry, except from this test.
+    nodes.lost = |message| matches!(message, Message::Sync { .. });
+    nodes.pass(4_000);
+
+    deliver(&mut nodes, other, replica, expiry.clone());
+    assert_eq!(nodes.count(replica, "s"), 1);
+
+    nodes.pass(SETTINGS.leases.heartbeat - 4_000);
+    assert_eq!(nodes.count(replica, "s"), 1);
+    deliver(&mut nodes, other, replica, expiry);
+    assert_eq!(nodes.count(replica, "s"), 0);
 }
 
 #[test]
