@@ -5,9 +5,9 @@ use std::{path::Path, thread, time::Duration};
 use anyhow::{Context, Result, ensure};
 use roster_bench::TemporaryCluster;
 use roster_chaos::file_bytes;
-use roster_cluster::encryption::KeyRing;
 use roster_net::http::plaintext_client_builder;
 use roster_process::{ClusterSize, ProcessStats};
+use roster_store::encryption::KeyRing;
 
 use crate::{Options, run_bench};
 

@@ -15,10 +15,12 @@ use std::{
 };
 
 use anyhow::Context;
-use roster_cluster::{encryption::KeyRing, raft::check_keys};
+use roster_cluster::raft::check_keys;
 use roster_engine::acl::{Account, OperationId};
 use roster_model::{ADMIN_ROLE, AccessOperation, Proposal, RoleMember, User};
-use roster_runtime::{DataDir, durable};
+use roster_platform::durable;
+use roster_runtime::DataDir;
+use roster_store::encryption::KeyRing;
 use serde_json::json;
 use tokio::{fs, task::spawn_blocking};
 

@@ -23,10 +23,9 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use roster_engine::membership::Cluster;
 use roster_model::{AuditedRequest, Language, Millis, account_label, phrase};
-use roster_platform::files::FileCursor;
+use roster_platform::{durable::retry_open, files::FileCursor};
 use roster_runtime::{
     AUDIT_TARGET, Clock, ReadLimit,
-    durable::retry_open,
     metrics::Meter,
     write_queue::{QueueKind, QueueLimits, Record, Sink, WriteProgress, WriteQueue},
 };

@@ -14,22 +14,20 @@ use anyhow::{Context, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
-use roster_cluster::{
-    encryption::KeyRing,
-    raft::{
-        self, BackupContents,
-        store::{read_snapshot, snapshot_key},
-    },
-};
+use roster_cluster::raft::{self, BackupContents};
 use roster_model::{CommittedValue, limits::BATCH_TIMEOUT, md5_of};
 use roster_ops::{names::nearest, restore::restore_stage};
-use roster_platform::{files::create_directory, process::StopSignals};
+use roster_platform::{
+    durable::{self, UNFINISHED},
+    files::create_directory,
+    process::StopSignals,
+};
 use roster_process::terminal::{print, say, warn};
-use roster_runtime::durable::{self, UNFINISHED};
 use roster_schema::{
     NoInput, RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue,
     endpoints,
 };
+use roster_store::{encryption::KeyRing, read_snapshot, snapshot_key};
 use roster_wire::raft::{encode_value, encode_values};
 use tokio::time::Instant;
 

@@ -15,8 +15,8 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose,
 };
 use roster_net::tls::NODE_NAME;
+use roster_platform::durable;
 use roster_process::terminal::print;
-use roster_runtime::durable;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 
 use crate::new_file::{FileAccess, NewFile};

@@ -4,9 +4,9 @@
 use std::{collections::BTreeMap, path::PathBuf, process::ExitCode};
 
 use clap::{Args, Subcommand};
-use roster_cluster::encryption::KeyRing;
 use roster_process::terminal::print;
 use roster_schema::{ClusterStatus, EncryptionReport, NoInput, NodeReport, endpoints};
+use roster_store::encryption::KeyRing;
 use serde_json::json;
 
 use crate::{ApiArgs, row, success_if, table};

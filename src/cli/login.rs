@@ -12,12 +12,14 @@ use std::{
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use roster_model::account_label;
-use roster_platform::files::{create_directory, set_private_umask};
+use roster_platform::{
+    durable,
+    files::{create_directory, set_private_umask},
+};
 use roster_process::{
     login_of_commands,
     terminal::{print, say, warn},
 };
-use roster_runtime::durable;
 use roster_schema::{
     DevicePollRequest, ErrorCode, LoginRequest, LoginResponse, NoInput, endpoints,
 };

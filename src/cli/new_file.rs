@@ -8,8 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, bail};
-use roster_platform::files::{PRIVATE, close_to_others, create_with_mode};
-use roster_runtime::durable;
+use roster_platform::{
+    durable,
+    files::{PRIVATE, close_to_others, create_with_mode},
+};
 use tokio::io::AsyncWriteExt;
 
 /// Who may read a new file.

@@ -12,11 +12,10 @@
 //!
 //! - `peer/` is the transport: an authenticated handshake, one stream to each member, and forwarded
 //!   writes. Start in `peer/peers.rs`.
-//! - `raft/` runs openraft on sled. Start at the trait `Consensus` in `raft/consensus.rs`, then
-//!   read `raft/requests/propose.rs`. `raft/state/state_machine.rs` applies committed entries with
-//!   `engine/state_machine/`, and `raft/members/bootstrap.rs` forms the group.
+//! - `raft/` runs openraft on the store of `roster-store`. Start at the trait `Consensus` in
+//!   `raft/consensus.rs`, then read `raft/requests/propose.rs`. `raft/members/bootstrap.rs` forms
+//!   the group.
 
-pub mod encryption;
 pub mod peer;
 pub mod raft;
 

@@ -11,10 +11,10 @@ use std::{
 
 use compact_str::CompactString;
 use futures_util::future::BoxFuture;
-use roster_cluster::encryption::KeyId;
 use roster_model::limits::OPERATION_TIMEOUT;
 use roster_runtime::metrics::{MachineUsage, resident_bytes};
 use roster_schema::{ClusterHealth, EncryptionReport, HealthState, NodeReport, RebalanceReport};
+use roster_store::encryption::KeyId;
 use roster_wire::{
     peer::MemberState,
     proto::operator::{ConnectionsAnswer, ConnectionsRequest, KeyUsage},

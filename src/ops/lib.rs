@@ -80,12 +80,13 @@ pub use operator_service::add_operator_service;
 use parking_lot::Mutex;
 use roster_auth::{AuthError, Authorizer};
 use roster_bridge::Bridges;
-use roster_cluster::{encryption::KeyId, peer::Peers, raft::Consensus};
+use roster_cluster::{peer::Peers, raft::Consensus};
 use roster_engine::{membership::Cluster, node::NodeError};
 use roster_runtime::{
     FairQueue, KeyedLock, QuotaKey, ReadLimit, connection::Connections, metrics::Metrics,
     probe::ProbeTargets,
 };
+use roster_store::encryption::KeyId;
 use thiserror::Error;
 
 use crate::{

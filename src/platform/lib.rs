@@ -10,6 +10,7 @@
     allow(unused_variables, reason = "some functions do nothing on this system")
 )]
 
+pub mod durable;
 pub mod files;
 pub mod process;
 pub mod sockets;

@@ -10,9 +10,8 @@ use std::{
 };
 
 use roster_model::Millis;
+use roster_platform::durable;
 use thiserror::Error;
-
-use crate::durable;
 
 const NAME: &str = "clock";
 

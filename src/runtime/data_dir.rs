@@ -7,11 +7,13 @@ use std::{
 };
 
 use roster_model::NodeId;
-use roster_platform::files::{close_to_others, set_private_umask};
+use roster_platform::{
+    durable,
+    files::{close_to_others, set_private_umask},
+};
 use thiserror::Error;
 
 use crate::{
-    durable,
     journal::PublicationsFile,
     node_id::{self, NodeIdFileError},
 };

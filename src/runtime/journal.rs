@@ -27,13 +27,14 @@ use roster_engine::{
     node::{Input, Reply},
 };
 use roster_model::PublicationState;
+use roster_platform::durable;
 use roster_wire::peer::{
     JournalTime, Phase, StatesError, append_state, begin_states, decode_states,
 };
 use thiserror::Error;
 use tokio::time::Instant;
 
-use crate::{DataDir, Runtime, durable, propagate_panic};
+use crate::{DataDir, Runtime, propagate_panic};
 
 /// Interval for writing changes.
 const PERIOD: Duration = Duration::from_millis(roster_model::limits::JOURNAL_PERIOD_MILLIS);

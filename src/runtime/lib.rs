@@ -29,7 +29,6 @@ mod clock_ceiling;
 mod committed;
 pub mod connection;
 mod data_dir;
-pub mod durable;
 mod encoder;
 mod fair_share;
 mod journal;

@@ -9,9 +9,8 @@ use std::{
 };
 
 use roster_model::NodeId;
+use roster_platform::durable;
 use thiserror::Error;
-
-use crate::durable;
 
 pub(super) const NAME: &str = "node-id";
 

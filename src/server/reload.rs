@@ -3,10 +3,11 @@
 
 use std::path::PathBuf;
 
-use roster_cluster::{encryption::KeyId, raft::check_keys};
+use roster_cluster::raft::check_keys;
 use roster_platform::process::HangupSignal;
 use roster_runtime::{DataDir, Log, LogFilter};
 use roster_settings::{RawSettings, ServerSettings};
+use roster_store::encryption::KeyId;
 use tokio::sync::watch;
 
 use crate::server::{

@@ -26,7 +26,7 @@ use roster_auth::{
     oidc::{ClientSecret, OidcSettings, RoleMapping, SecureUrl},
 };
 use roster_bridge::KubernetesScope;
-use roster_cluster::{encryption::KeyRing, raft};
+use roster_cluster::raft;
 use roster_engine::{
     acl::AnonymousAccess, distro::LeaseSettings, health::SuspicionDetector,
     membership::MemberSettings, node, push, registry,
@@ -41,6 +41,7 @@ use roster_runtime::{
     connection::{self, Limits, Liveness},
     probe::ProbeTargets,
 };
+use roster_store::encryption::KeyRing;
 use serde::Deserialize;
 
 use super::lease::{SdkLeaseSetting, override_leases};

@@ -8,11 +8,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use roster_cluster::{
-    encryption::KeyRing,
-    raft::store::{StoreError, read_snapshot},
-};
 use roster_model::{ClusterVersion, DataTooOld};
+use roster_store::{StoreError, encryption::KeyRing, read_snapshot};
 use serde_json::json;
 use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
 

@@ -12,7 +12,7 @@ use std::{
 use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use prost::Message;
-use roster_cluster::raft::{decode_entry, encode_entry};
+use roster_store::codec::{decode_entry, encode_entry};
 use roster_test_support::decoder::peer;
 use roster_wire::proto::{
     peer::Node,

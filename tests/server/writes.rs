@@ -10,15 +10,13 @@ use std::{
 };
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use roster_cluster::{
-    encryption::KeyRing,
-    raft::{Consensus, GroupError, store::read_snapshot},
-};
+use roster_cluster::raft::{Consensus, GroupError};
 use roster_engine::{acl::OperationId, node::Reply, state_machine::State};
 use roster_model::{
     Address, ChangedBy, ClusterMetadata, Command, CommittedValue, Config, ConfigAttributes,
     ConfigKey, Instance, Namespace, Override, ServiceKey, ServiceMetadata,
 };
+use roster_store::{encryption::KeyRing, read_snapshot};
 use roster_test_support::{DEADLINE, Handlers, InstantConsensus, until};
 use roster_wire::raft::encode_values;
 use serde_json::{Value, json};

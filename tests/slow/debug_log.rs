@@ -247,7 +247,7 @@ async fn ask_dns(port: u16) {
 async fn proposals_and_sync_messages_are_logged_without_their_content() {
     let flags = [
         "--log",
-        "info,roster_cluster=trace",
+        "info,roster_cluster=trace,roster_store=trace",
         "--write-timeout",
         "10s",
     ];

@@ -12,9 +12,10 @@ use std::{
     time::Duration,
 };
 
-use roster_cluster::encryption::KeyRing;
 use roster_model::Millis;
-use roster_runtime::{DataDir, durable};
+use roster_platform::durable;
+use roster_runtime::DataDir;
+use roster_store::encryption::KeyRing;
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::sleep};
 

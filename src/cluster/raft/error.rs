@@ -9,13 +9,10 @@ use openraft::{
 };
 use roster_engine::node::NodeError;
 use roster_model::{BinaryTooOld, RaftPart};
+use roster_store::{DAMAGE_ADVICE, StoreError, types::TypeConfig};
 use thiserror::Error;
 
-use crate::raft::{
-    GroupProblem, MemberIdentityError, VersionFileError,
-    store::{DAMAGE_ADVICE, StoreError},
-    types::TypeConfig,
-};
+use crate::raft::{GroupProblem, MemberIdentityError, VersionFileError};
 
 /// Why the raft group did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]

@@ -17,6 +17,12 @@ use openraft::async_runtime::WatchReceiver;
 use parking_lot::Mutex;
 use roster_model::{ClusterVersion, Millis, NodeId, RaftPart, Suffrage};
 use roster_runtime::{Runtime, random_bits};
+use roster_store::{
+    LogStore, Medium, OnDisk, Snapshots,
+    encryption::KeyRing,
+    state::{applied::SharedAppliedState, state_machine::StateMachine},
+    types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
+};
 use tokio::{
     runtime::Handle,
     sync::{Notify, Semaphore, SetOnce, watch},
@@ -27,7 +33,6 @@ use tonic::service::Routes;
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
-    encryption::KeyRing,
     peer::{PeerDialer, Peers},
     raft::{
         GroupExit,
@@ -46,10 +51,7 @@ use crate::{
             propose::{Attempt, ReadIndex},
             read_batch::ReadBatcher,
         },
-        state::{applied::SharedAppliedState, state_machine::StateMachine},
-        store::{LogStore, Medium, OnDisk, Snapshots},
         transport::{client_pool::ClientPool, service},
-        types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
     },
 };
 

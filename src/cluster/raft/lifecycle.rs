@@ -15,25 +15,26 @@ use parking_lot::Mutex;
 use roster_engine::{node::Input, serving::Fence};
 use roster_model::{CommittedChange, StoreState, Suffrage};
 use roster_runtime::{Runtime, release_memory};
+use roster_store::{
+    Store, StoreError,
+    blocking::off_thread,
+    state::{applied::SharedAppliedState, state_machine::ChangeListener},
+    types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
+};
 use tokio::{
     runtime::Builder,
     sync::{oneshot, watch},
 };
 use tokio_util::sync::{CancellationToken, DropGuard};
 
-use crate::raft::state::state_machine::ChangeListener;
 use crate::raft::{
     GroupExit, GroupProblem,
-    blocking::off_thread,
     elections::failover::LeaderMonitor,
     error::{NotRunning, RaftFailure},
     group::{Group, Participation, Raft, RaftSettings, RaftSignals, RunningRaft},
     integrity::{diagnosis::Check, quarantine},
     members::{formation::may_act_as_member, identity::MemberIdentity},
-    state::applied::SharedAppliedState,
-    store::{Store, StoreError},
     transport::network::Network,
-    types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
 };
 
 /// How long the start of the server waits until the stored data is read.

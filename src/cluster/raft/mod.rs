@@ -1,8 +1,8 @@
 //! The raft group: one replicated log for persistent instances and for everything that operators
 //! set.
 //!
-//! Owns the log, the vote, the applied state on disk and the list of members. This is the only
-//! module that uses openraft and sled. Messages between members and records on disk are defined in
+//! Owns the log, the vote, the applied state on disk and the list of members. The crate
+//! `roster-store` keeps them on disk. Messages between members and records on disk are defined in
 //! `proto/raft.proto`.
 //!
 //! Promises:
@@ -14,7 +14,7 @@
 //! `requests/propose.rs`, which shows how a change is made.
 //!
 //! - `requests/`: proposals and strong reads.
-//! - `state/`: applies the log. `store/` keeps the log and the state on disk.
+//! - `state/`: compacts the log, and raises the cluster version.
 //! - `members/`: founds the group, joins it, and changes its members.
 //! - `elections/`: replaces a leader that does not serve, and gives elections their time.
 //! - `integrity/`: catches up after a start, checks the data, and copies it when Raft cannot.
@@ -23,7 +23,6 @@
 //! - `backups/`: backup, restore and recovery.
 
 mod backups;
-mod blocking;
 mod consensus;
 mod elections;
 mod error;
@@ -34,11 +33,9 @@ mod members;
 mod monitoring;
 mod requests;
 mod state;
-pub mod store;
 #[cfg(test)]
 mod tests;
 mod transport;
-pub mod types;
 
 pub use backups::{
     backup::{Backup, BackupContents},
@@ -56,4 +53,3 @@ pub use monitoring::{
 };
 pub use requests::outbox::UNCOMMITTED_BYTES;
 pub use state::version::{VersionFileError, check_version};
-pub use transport::codec::{decode_entry, encode_entry};

@@ -7,11 +7,8 @@ use openraft::{
     EntryPayload, RaftLogReader,
     storage::{RaftLogStorage, RaftStateMachine},
 };
-use roster_cluster::{
-    encryption::KeyRing,
-    raft::{store::Store, types::Entry},
-};
 use roster_engine::state_machine::State;
+use roster_store::{Store, encryption::KeyRing, types::Entry};
 use roster_wire::raft::decode_command;
 
 /// The log after some operations: the term of each entry, the last purged entry, and the term of

@@ -15,17 +15,16 @@ use openraft::{
     vote::RaftLeaderId,
 };
 use parking_lot::Mutex;
-use roster_cluster::{
-    encryption::KeyRing,
-    raft::{
-        store::{LogStore, StateMachine, Store, encode_snapshot},
-        types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
-    },
-};
 use roster_engine::state_machine::State;
 use roster_engine_test_support::Chance;
 use roster_model::{
     Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
+};
+use roster_store::{
+    LogStore, Store, encode_snapshot,
+    encryption::KeyRing,
+    state::state_machine::StateMachine,
+    types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
 };
 use roster_wire::raft::{decode_command, encode_command};
 use tokio::task::JoinHandle;

@@ -4,13 +4,16 @@
 use std::fs;
 
 use prost::Message;
-use roster_cluster::encryption::KeyRing;
-use roster_cluster::raft::{decode_entry, encode_entry, store::read_snapshot};
 use roster_engine::{
     node::{Input, Membership, Node, NodeSettings},
     state_machine::State,
 };
 use roster_model::{CommittedChange, NodeId, Now, Tick};
+use roster_store::{
+    codec::{decode_entry, encode_entry},
+    encryption::KeyRing,
+    read_snapshot,
+};
 use roster_wire::{
     proto::raft::{AppendRequest, Entry, LogId, entry::Payload},
     raft::decode_command,

@@ -16,13 +16,13 @@ use futures_util::{
 };
 use roster_engine::state_machine::State;
 use roster_model::CommittedValue;
+use roster_store::{
+    encode_snapshot,
+    encryption::{FileEncryptor, KeyRing},
+    state::applied::AppliedState,
+};
 use tokio::{runtime::Handle, sync::mpsc, task::spawn_blocking};
 use tokio_stream::wrappers::ReceiverStream;
-
-use crate::{
-    encryption::{FileEncryptor, KeyRing},
-    raft::{state::applied::AppliedState, store::encode_snapshot},
-};
 
 /// The maximum number of bytes of a chunk, and the chunks that are encoded ahead of the reader.
 const CHUNK_BYTES: usize = 64 * 1024;

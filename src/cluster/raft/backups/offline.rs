@@ -17,10 +17,16 @@ use openraft::{
 };
 use roster_engine::state_machine::State;
 use roster_model::{ClusterVersion, NodeId};
-use roster_runtime::{DataDir, DataDirError, durable, random_bits};
+use roster_platform::durable;
+use roster_runtime::{DataDir, DataDirError, random_bits};
+use roster_store::{
+    OnDisk, Store, StoreError,
+    encryption::KeyRing,
+    read_snapshot, salvage,
+    types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
+};
 use thiserror::Error;
 
-use crate::encryption::KeyRing;
 use crate::raft::{
     backups::backup::BackupContents,
     integrity::quarantine,
@@ -29,8 +35,6 @@ use crate::raft::{
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
     },
     state::version::{VersionFileError, check_version, note_version},
-    store::{OnDisk, Store, StoreError, read_snapshot, salvage},
-    types::{Entry, LeaderId, LogId, RaftMember, SnapshotMeta, TypeConfig, Vote},
 };
 
 const RECOVERED: &str = "this node is the only member of a new group now: start it, and let the \

@@ -14,6 +14,10 @@ use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnord
 use openraft::raft::TransferLeaderRequest;
 use parking_lot::Mutex;
 use roster_net::is_refused;
+use roster_store::{
+    codec::{encode_log_id, encode_vote},
+    types::{LogId, Vote},
+};
 use roster_wire::proto::raft::{self as proto, read_index_answer};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
@@ -22,8 +26,6 @@ use crate::raft::{
         LATE, LeaderFault, PROBE_TIMEOUT, ProbeResult, Suspicion, SyncWaits, WINDOW,
     },
     group::{Group, RunningRaft},
-    transport::codec::{encode_log_id, encode_vote},
-    types::{LogId, Vote},
 };
 
 /// The pause after the first round of probes. It doubles up to the longest. So a killed leader is

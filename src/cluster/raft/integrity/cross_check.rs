@@ -7,6 +7,10 @@
 use std::time::Duration;
 
 use compact_str::CompactString;
+use roster_store::{
+    state::checkpoint::{Checkpoint, Comparison, exclude_each_other},
+    types::{LogId, RaftMembership, Vote},
+};
 use tokio::time::{Instant, sleep};
 
 use crate::raft::{
@@ -15,8 +19,6 @@ use crate::raft::{
     integrity::{diagnosis::Check, quarantine},
     lifecycle::StopReason,
     members::bootstrap::NodeStatus,
-    state::checkpoint::{Checkpoint, Comparison, exclude_each_other},
-    types::{LogId, RaftMembership, Vote},
 };
 
 /// Pause between two checks.

@@ -13,9 +13,10 @@ use roster_engine::{
 };
 use roster_model::{BinaryTooOld, StoreState};
 use roster_runtime::Runtime;
+use roster_store::StoreError;
 use tokio::sync::SetOnce;
 
-use crate::raft::{GroupProblem, store::StoreError};
+use crate::raft::GroupProblem;
 
 /// Why the process of a node must end.
 #[derive(Clone, Debug)]

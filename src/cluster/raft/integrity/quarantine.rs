@@ -18,7 +18,8 @@ use std::{
 };
 
 use compact_str::CompactString;
-use roster_runtime::{DataDir, durable};
+use roster_platform::durable;
+use roster_runtime::DataDir;
 
 const ROLLED_BACK: &str = "rolled-back";
 const DIVERGED: &str = "diverged";

@@ -17,6 +17,17 @@ use compact_str::CompactString;
 use openraft::RaftLogReader;
 use roster_engine::serving::{DataState, Fence};
 use roster_runtime::propagate_panic;
+use roster_store::{
+    LogStore,
+    blocking::off_thread,
+    codec::{decode_entry, encode_entry},
+    decode_snapshot,
+    state::{
+        applied::{AppliedState, DecodedEntry, EntrySource, SharedAppliedState},
+        checkpoint::{Checkpoint, Comparison},
+    },
+    types::LogId,
+};
 use roster_wire::proto::raft::{
     self as proto, fetch_request::Source as FetchSource, snapshot_piece::Piece,
 };
@@ -28,22 +39,12 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::raft::{
-    blocking::off_thread,
     error::{NotRunning, RaftFailure},
     group::{Group, RunningRaft},
     integrity::diagnosis::Check,
     members::identity::MemberIdentity,
     requests::route::{Route, Source},
-    state::{
-        applied::{AppliedState, DecodedEntry, EntrySource, SharedAppliedState},
-        checkpoint::{Checkpoint, Comparison},
-    },
-    store::{LogStore, decode_snapshot},
-    transport::{
-        codec::{decode_entry, encode_entry},
-        network::MemberClient,
-    },
-    types::LogId,
+    transport::network::MemberClient,
 };
 
 /// How long a source holds a request while there are no new entries.

@@ -18,6 +18,11 @@ use roster_model::{
 };
 use roster_net::is_refused;
 use roster_runtime::random_bits;
+use roster_store::{
+    blocking::off_thread,
+    state::checkpoint::{Checkpoint, Comparison},
+    types::RaftMember,
+};
 use roster_wire::{
     peer::{MessageError, decode_node},
     proto::{raft as proto, raft::change_answer},
@@ -31,7 +36,6 @@ use tokio::{
 use crate::{
     peer::HANDSHAKE_TIMEOUT,
     raft::{
-        blocking::off_thread,
         error::NotRunning,
         group::{Group, RunningRaft},
         members::{
@@ -40,9 +44,7 @@ use crate::{
             identity::MemberIdentity,
             membership::{ANSWER_MARGIN, MemberChangeError},
         },
-        state::checkpoint::{Checkpoint, Comparison},
         transport::client_pool::ClientPool,
-        types::RaftMember,
     },
 };
 

@@ -8,13 +8,13 @@ use std::{collections::BTreeMap, time::Duration};
 
 use roster_engine::acl::OperationId;
 use roster_model::{EvictedMember, EvictionOperation, Millis, Proposal};
+use roster_store::types::RaftMember;
 use tokio::time::Instant;
 
 use crate::raft::{
     GroupProblem,
     group::{Group, RunningRaft},
     members::{bootstrap::NodeStatus, membership::MemberChangeError},
-    types::RaftMember,
 };
 
 /// The most that one check adds to a silence. If it took longer, this node was paused.

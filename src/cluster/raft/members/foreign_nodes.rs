@@ -12,6 +12,7 @@ use std::{
 use compact_str::CompactString;
 use futures_util::future::join_all;
 use roster_model::{NodeId, limits::CLUSTER_SIZE};
+use roster_store::blocking::off_thread;
 use roster_wire::{
     peer::{Phase, encode_node},
     proto::raft as proto,
@@ -20,7 +21,6 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::raft::{
     GroupProblem,
-    blocking::off_thread,
     group::{Group, RunningRaft},
     members::{
         bootstrap::NodeStatus,

@@ -23,14 +23,14 @@ use std::{
 
 use compact_str::CompactString;
 use roster_model::NodeId;
-use roster_runtime::{durable, random_bits};
+use roster_platform::durable;
+use roster_runtime::random_bits;
+use roster_store::{DAMAGE_ADVICE, types::StoredMembership};
 use roster_wire::{
     peer::{MessageError, decode_node, encode_node},
     proto::raft as proto,
 };
 use thiserror::Error;
-
-use crate::raft::{store::DAMAGE_ADVICE, types::StoredMembership};
 
 const NAME: &str = "identity";
 const RETIRED: &str = "identity-retired";
@@ -187,7 +187,7 @@ impl IdentityFile {
     pub(crate) fn store(&self, identity: MemberIdentity) -> Result<(), MemberIdentityError> {
         let written = self.write(identity, Stage::New);
         #[cfg(test)]
-        crate::raft::blocking::simulated::sync_takes_time();
+        crate::raft::tests::sim::threads::sync_takes_time();
         written
     }
 

@@ -24,6 +24,7 @@ use roster_model::{
     AuditedRequest, BinaryTooOld, EvictionOperation, StoreState, Suffrage,
     limits::{CLUSTER_SIZE, OPERATION_TIMEOUT},
 };
+use roster_store::types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig};
 use roster_wire::{
     peer::MemberState,
     proto::{raft as proto, raft::change_request::Change},
@@ -34,7 +35,6 @@ use crate::raft::{
     Consensus, GroupError,
     group::{Group, RunningRaft},
     members::bootstrap::{NEEDS_KEY, NodeStatus},
-    types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
 };
 
 /// How much longer than the leader another node waits for the leader's answer.

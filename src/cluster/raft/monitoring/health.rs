@@ -8,11 +8,11 @@ use std::time::Duration;
 use compact_str::CompactString;
 use roster_engine::serving::Fence;
 use roster_model::{HealthReport, LeaderContact, RaftRole, StoreState};
+use roster_store::blocking::off_thread;
 use tokio::time::sleep;
 
 use crate::raft::{
     GroupProblem, KeyUsage, MemberStatus, Status,
-    blocking::off_thread,
     error::NotRunning,
     group::{Bootstrap, Group},
     integrity::quarantine,

@@ -2,15 +2,13 @@
 
 use std::path::{Path, PathBuf};
 
+use roster_store::{
+    encryption::{KeyId, KeyRing, MissingKey},
+    stored_copies, stored_key,
+};
 use thiserror::Error;
 
-use crate::{
-    encryption::{KeyId, KeyRing, MissingKey},
-    raft::{
-        integrity::quarantine,
-        store::{stored_copies, stored_key},
-    },
-};
+use crate::raft::integrity::quarantine;
 
 /// Why a node must not start with a key ring.
 #[derive(Debug, Error)]

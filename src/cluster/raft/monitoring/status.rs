@@ -6,11 +6,11 @@ use roster_model::{
     ClusterVersion, CommittedKey, CommittedValue, Millis, NodeId, RaftPart, RaftRole, StoreState,
     Suffrage,
 };
+use roster_store::types::RaftMetrics;
 
 use crate::raft::{
     GroupProblem,
     group::{Group, RaftSettings, RunningRaft},
-    types::RaftMetrics,
 };
 
 /// How this node takes part in the group.

@@ -21,6 +21,7 @@ use openraft::{
 };
 use parking_lot::Mutex;
 use roster_net::is_refused;
+use roster_store::types::{RaftCommand, TypeConfig};
 use roster_wire::{
     proto::{raft as proto, raft::propose_result::Result as ProposeResult},
     raft::{decode, decode_command, encode},
@@ -35,7 +36,6 @@ use tonic::{Code, Request, Status};
 use crate::raft::{
     group::{Group, RunningRaft},
     requests::{propose::Attempt, route::Route},
-    types::{RaftCommand, TypeConfig},
 };
 
 /// Requests to the leader under way at the same time.

@@ -21,6 +21,7 @@ use roster_engine::{
     state_machine::State,
 };
 use roster_model::{AuditedRequest, Command, HealthReport, Outcome, Proposal};
+use roster_store::state::{applied::SharedAppliedState, checkpoint::Checkpoint};
 use roster_wire::{
     proto::{
         raft as proto,
@@ -38,7 +39,6 @@ use crate::raft::{
     group::{Group, RunningRaft},
     monitoring::metrics,
     requests::route::Route,
-    state::{applied::SharedAppliedState, checkpoint::Checkpoint},
 };
 
 /// Pause before the first retry. It doubles up to the longest. An election takes about a second.

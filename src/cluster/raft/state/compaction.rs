@@ -6,11 +6,9 @@
 use std::{convert::Infallible, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use openraft::errors::Fatal;
+use roster_store::types::{RaftMetrics, TypeConfig};
 
-use crate::raft::{
-    group::RunningRaft,
-    types::{RaftMetrics, TypeConfig},
-};
+use crate::raft::group::RunningRaft;
 
 /// A snapshot is due when the entries after the last one have so many bytes, and more than that
 /// snapshot. The second condition keeps the cost of snapshots in proportion to the changes.

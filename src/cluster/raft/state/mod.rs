@@ -1,7 +1,4 @@
-//! The applied state, the log that leads to it, and the version of their format.
+//! When the log is compacted, and when the cluster version is raised.
 
-pub(super) mod applied;
-pub(super) mod checkpoint;
 pub(super) mod compaction;
-pub(super) mod state_machine;
 pub(super) mod version;

@@ -16,17 +16,16 @@ use std::{
 
 use compact_str::CompactString;
 use roster_model::{BinaryTooOld, ClusterVersion, Proposal};
-use roster_runtime::durable;
+use roster_platform::durable;
+use roster_store::{DAMAGE_ADVICE, StoreError, blocking::off_thread, stored_key};
 use thiserror::Error;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::raft::{
     Consensus, GroupError, GroupExit,
-    blocking::off_thread,
     error::RaftFailure,
     group::{Group, RunningRaft},
     members::membership::MemberChangeError,
-    store::{DAMAGE_ADVICE, StoreError, stored_key},
 };
 
 const NAME: &str = "version";

@@ -2,4 +2,4 @@
 
 mod formation;
 mod offline;
-mod sim;
+pub(crate) mod sim;

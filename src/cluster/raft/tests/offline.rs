@@ -12,14 +12,12 @@ use std::{
 use openraft::storage::RaftLogStorage;
 use roster_engine::state_machine::State;
 use roster_model::{ClusterVersion, Proposal, ProposalId};
+use roster_store::{Store, encode_snapshot, encryption::KeyRing, types::SnapshotMeta};
 
 use crate::raft::{
     backups::offline::{OfflineError, recover, restore},
     members::identity::{IdentityFile, MemberIdentityError},
-    store::Store,
-    types::SnapshotMeta,
 };
-use crate::{encryption::KeyRing, raft::store::encode_snapshot};
 
 const ADDRESS: &str = "127.0.0.1:8848";
 

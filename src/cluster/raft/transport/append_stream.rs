@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::{FutureExt, Stream, StreamExt, stream};
 use openraft::raft::AppendEntriesRequest;
+use roster_store::types::TypeConfig;
 use roster_wire::proto::raft as proto;
 use tokio::{
     sync::mpsc,
@@ -15,7 +16,7 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, Streaming};
 
-use crate::raft::{transport::network::MemberClient, types::TypeConfig};
+use crate::raft::transport::network::MemberClient;
 
 /// Entries that follow earlier ones within this time belong to a burst.
 const BURST_GAP: Duration = Duration::from_millis(5);
@@ -118,7 +119,7 @@ mod tests {
     use tokio::time::sleep_until;
 
     use super::*;
-    use crate::raft::types::{Entry, LogId, Vote};
+    use roster_store::types::{Entry, LogId, Vote};
 
     /// When the requests of this schedule are sent. Each has a time in milliseconds, and a number of
     /// entries.

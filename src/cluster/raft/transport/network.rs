@@ -28,6 +28,12 @@ use openraft::{
 use parking_lot::Mutex;
 use prost::Message;
 use roster_net::grpc::raft_client::RaftClient;
+use roster_store::{
+    SnapshotData, SyncLatency,
+    blocking::off_thread,
+    codec::{decode_log_id, decode_vote, encode_entry, encode_log_id, encode_meta, encode_vote},
+    types::{LogId, RaftMember, Snapshot, TypeConfig, Vote},
+};
 use roster_wire::{
     peer::{MessageError, encode_node},
     proto::{
@@ -43,21 +49,15 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::raft::{
-    blocking::off_thread,
     elections::suspicion::LATE,
     error::RaftFailure,
     group::RaftSignals,
     lifecycle::StopReason,
     members::identity::MemberIdentity,
-    store::{SnapshotData, SyncLatency},
     transport::{
         append_stream::{AppendStream, piggyback_commits},
         client_pool::ClientPool,
-        codec::{
-            decode_log_id, decode_vote, encode_entry, encode_log_id, encode_meta, encode_vote,
-        },
     },
-    types::{LogId, RaftMember, Snapshot, TypeConfig, Vote},
 };
 
 /// A gRPC client of one member.

@@ -12,6 +12,17 @@ use openraft::raft::{
 };
 use roster_model::{NodeId, limits::OPERATION_TIMEOUT};
 use roster_net::grpc::raft_server::{Raft, RaftServer};
+use roster_store::{
+    SnapshotData,
+    blocking::off_thread,
+    codec::{decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote},
+    encryption::KeyRing,
+    state::{
+        applied::SharedAppliedState,
+        checkpoint::{Checkpoint, Comparison},
+    },
+    types::{Snapshot, TypeConfig},
+};
 use roster_wire::{
     peer::{MessageError, decode_node, encode_node},
     proto::{
@@ -26,26 +37,15 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::{
-    encryption::KeyRing,
     peer::{MESSAGE_BYTES, caller, invalid_message},
     raft::{
         backups::backup::stream_state,
-        blocking::off_thread,
         elections::failover::CandidateRank,
         error::NotRunning,
         group::{Group, RunningRaft},
         integrity::{disk_stall::REJECT_AFTER, read_replica::entries_after},
         members::{identity::MemberIdentity, membership::MemberChangeError},
         requests::{outbox::encode_answer, propose::Attempt},
-        state::{
-            applied::SharedAppliedState,
-            checkpoint::{Checkpoint, Comparison},
-        },
-        store::SnapshotData,
-        transport::codec::{
-            decode_entry, decode_log_id, decode_meta, decode_vote, encode_log_id, encode_vote,
-        },
-        types::{Snapshot, TypeConfig},
     },
 };
 

@@ -11,6 +11,7 @@ use compact_str::CompactString;
 use parking_lot::Mutex;
 use roster_engine::serving::Fence;
 use roster_engine_test_support::{Chance, is_thorough};
+use roster_store::state::applied::AppliedState;
 use tokio::sync::oneshot;
 use turmoil::{Builder, Sim};
 
@@ -21,7 +22,7 @@ use super::{
     sockets::Block,
     trace::Trace,
 };
-use crate::raft::{group::Group, store::AppliedState};
+use crate::raft::group::Group;
 
 /// Time passes in ticks. Messages arrive only between ticks, and each tick costs real time.
 pub(super) const FINE_TICK: Duration = Duration::from_millis(1);
@@ -59,6 +60,7 @@ impl Cluster {
     }
 
     pub(super) fn with_tick(seed: u64, initial_members: usize, tick: Duration) -> Self {
+        roster_store::blocking::install_simulator(&super::threads::SimulatedThreads);
         let sim = Builder::new()
             .tick_duration(tick)
             .rng_seed(seed)

@@ -4,6 +4,7 @@
 use std::{thread, time::Duration};
 
 use roster_engine::serving::{DataState, Fence};
+use roster_store::{memory::MemoryDisk, state::applied::AppliedState};
 use strum::VariantArray;
 
 use super::{
@@ -14,10 +15,7 @@ use super::{
     requests::{Answer, Request},
 };
 use crate::raft::{
-    MemberChange,
-    backups::offline::found_new_group,
-    members::identity::IdentityFile,
-    store::{AppliedState, memory::MemoryDisk},
+    MemberChange, backups::offline::found_new_group, members::identity::IdentityFile,
 };
 
 const ALL: [usize; 3] = [0, 1, 2];

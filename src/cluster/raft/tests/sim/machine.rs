@@ -21,7 +21,13 @@ use roster_engine::{
     serving::Fence,
 };
 use roster_model::{ClusterVersion, NodeId, Suffrage};
-use roster_runtime::{Clock, DataDir, Runtime, durable};
+use roster_platform::durable;
+use roster_runtime::{Clock, DataDir, Runtime};
+use roster_store::{
+    Medium, Store,
+    memory::{InMemory, MemoryDisk},
+    state::applied::AppliedState,
+};
 use tempfile::TempDir;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_util::sync::CancellationToken;
@@ -32,13 +38,7 @@ use super::{
 };
 use crate::{
     peer::{self, Peers},
-    raft::{
-        Bootstrap, Group, RaftSettings, prepare_rejoin,
-        store::{
-            AppliedState, Medium, Store,
-            memory::{InMemory, MemoryDisk},
-        },
-    },
+    raft::{Bootstrap, Group, RaftSettings, prepare_rejoin},
 };
 
 pub(super) const PORT: u16 = 8848;
@@ -322,7 +322,7 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
     let peers = Peers::new(runtime.clone(), &settings).expect("are dialled");
     let bootstrap = Bootstrap {
         dir: machine.dir(),
-        keys: crate::encryption::KeyRing::default(),
+        keys: roster_store::encryption::KeyRing::default(),
         seeds: machine.seeds.clone(),
         is_initial_member: machine.is_initial_member,
         suffrage: machine.suffrage,

@@ -24,6 +24,7 @@ mod requests;
 mod run;
 mod seeds;
 mod sockets;
+pub(crate) mod threads;
 mod trace;
 mod versions;
 
@@ -81,7 +82,7 @@ fn slow_a_seed_holds_all_promises_and_repeats_itself_exactly() {
 /// it must be used.
 #[test]
 fn nodes_whose_disks_need_three_seconds_for_their_identity_become_members() {
-    crate::raft::blocking::simulated::SLOW_SYNC.set(6);
+    threads::SLOW_SYNC.set(6);
     let mut cluster = cluster::Cluster::new(1, 3);
     cluster.until(
         "all follow one leader",
@@ -139,7 +140,7 @@ fn a_joining_node_with_a_slow_disk_does_not_answer_before_it_has_data() {
         faults::is_whole(cluster, &[0])
     });
     // Storing the identity takes longer than a node waits for a leader.
-    crate::raft::blocking::simulated::SLOW_SYNC.set(16);
+    threads::SLOW_SYNC.set(16);
     let joining = cluster.join(vec![machine::address("n1")]);
     cluster.pass(Duration::from_secs(1));
     cluster.until("it answers", Duration::from_secs(60), |cluster| {
