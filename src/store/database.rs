@@ -3,6 +3,9 @@
 //! sled does not keep the promises of [`Disk`] by itself:
 //! - Its flush does not sync the file, the directory, or values that are longer than a segment. So
 //!   each barrier also syncs the file, opening syncs the rest, and `record.rs` splits long values.
+//! - It takes its own writes for durable. Once it has begun two segments after a sync, it reuses
+//!   space that is still needed, and records that recovery may skip the unsynced data. So between
+//!   two syncs it gets either less than a segment, or one transaction: see [`apply`].
 //! - It answers damage with a panic, an endless loop or an empty database. Here each of these
 //!   becomes an error.
 //!
@@ -10,6 +13,7 @@
 //! unfinished one has never been used.
 
 use std::{
+    collections::BTreeMap,
     fs, io,
     ops::ControlFlow,
     path::{Path, PathBuf},
@@ -24,9 +28,12 @@ use std::{
 
 use futures_util::future::BoxFuture;
 use roster_platform::durable;
+use sled::{Transactional, transaction::TransactionError};
+use tokio::sync::oneshot;
 
 use crate::{
     StoreError,
+    backlog::{Backlog, QueuedWrite},
     disk::{BarrierCallback, Disk, DiskWrite, ScanCallback, Tree},
     encryption::KeyId,
     error::{FirstError, contain_panic},
@@ -48,6 +55,13 @@ const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 /// It may be about to exit.
 const TRIES: u32 = 200;
 const BETWEEN_TRIES: Duration = Duration::from_millis(10);
+/// So many values of a tree, with so many bytes in all, may be written without a transaction.
+///
+/// They cost sled at most one split and one rewrite of the log's last page, and a rewrite of the
+/// page with the vote. Each page that sled replaces lets it move another one, of up to 66 KiB. That
+/// is 426 KiB in the worst case, and a segment of 512 KiB takes at least 442 KiB.
+const SMALL_GROUP_VALUES: usize = 8;
+const SMALL_GROUP_BYTES: usize = 16 << 10;
 const FORMAT_NAME: &str = "format";
 const WITNESS_NAME: &str = "witness";
 const DATABASE_NAME: &str = "db";
@@ -57,6 +71,7 @@ pub(crate) const SNAPSHOTS_NAME: &str = "snapshots";
 pub(crate) struct Database {
     dir: PathBuf,
     trees: [sled::Tree; 3],
+    backlog: Arc<Backlog>,
     broken: FirstError,
     flusher: Flusher,
 }
@@ -83,7 +98,7 @@ impl Database {
         Self::with_flusher(dir, &path, database, trees)
     }
 
-    /// Wraps an open sled database, and starts the thread that flushes and syncs it for each
+    /// Wraps an open sled database, and starts the thread that writes and syncs it for each
     /// barrier. `dir` is the directory of the store, which errors name. `sled_dir` is inside it.
     fn with_flusher(
         dir: &Path,
@@ -96,14 +111,19 @@ impl Database {
         let file = roster_platform::files::open_to_sync(&file_path)
             .map_err(|cause| StoreError::io(&file_path, cause))?;
 
-        // sled's flush only writes its buffers, so the file is synced here.
-        let owned_dir = dir.to_owned();
-        let barrier = move || {
-            database
-                .flush()
-                .map_err(|error| failed(&owned_dir, error))?;
-            file.sync_data()
-                .map_err(|cause| StoreError::io(&file_path, cause))
+        let backlog = Arc::new(Backlog::default());
+        let barrier = {
+            let (dir, trees, backlog) = (dir.to_owned(), trees.clone(), backlog.clone());
+            move || {
+                backlog.drain(|group| {
+                    apply(&trees, group)
+                        .and_then(|()| database.flush())
+                        .map_err(|error| failed(&dir, error))?;
+                    // sled's flush only writes its buffers.
+                    file.sync_data()
+                        .map_err(|cause| StoreError::io(&file_path, cause))
+                })
+            }
         };
         let flusher = Flusher::start(dir.to_owned(), broken.clone(), barrier);
         let flusher = flusher.map_err(|cause| StoreError::io(dir, cause))?;
@@ -111,6 +131,7 @@ impl Database {
         Ok(Self {
             dir: dir.to_owned(),
             trees,
+            backlog,
             broken,
             flusher,
         })
@@ -122,8 +143,10 @@ impl Database {
 }
 
 impl Drop for Database {
-    /// After a failed write sled must not be dropped: it would try to write again, and panic.
     fn drop(&mut self) {
+        // The flusher writes the backlog before it ends.
+        self.flusher.request_sync();
+        // After a failed write sled must not be dropped: it would try to write again, and panic.
         if self.broken.check().is_err() {
             std::mem::forget(self.trees[0].clone());
         }
@@ -339,15 +362,66 @@ fn failed(dir: &Path, error: sled::Error) -> StoreError {
     }
 }
 
-fn batch(changes: Vec<DiskWrite>) -> sled::Batch {
-    let mut batch = sled::Batch::default();
-    for (key, value) in changes {
-        match value {
-            Some(value) => batch.insert(key, value),
-            None => batch.remove(key),
+/// Gives sled all that it gets between two syncs.
+///
+/// Until a transaction is complete, sled takes nothing in it for durable, so it may have any size.
+/// It costs one more write, which a small group does not need.
+///
+/// sled splits or merges a page only at the next access. That must not be left to a reader, whose
+/// writes would precede the next group without a sync. So each key is accessed twice.
+fn apply(trees: &[sled::Tree; 3], group: &[Arc<QueuedWrite>]) -> sled::Result<()> {
+    let changes = || {
+        group.iter().flat_map(|write| {
+            let tree = write.tree as usize;
+            write
+                .changes
+                .iter()
+                .map(move |(key, value)| (tree, key.as_slice(), value.as_deref()))
+        })
+    };
+
+    if is_small(group) {
+        for (tree, key, value) in changes() {
+            match value {
+                Some(value) => trees[tree].insert(key, value)?,
+                None => trees[tree].remove(key)?,
+            };
+            trees[tree].get(key)?;
         }
+        return Ok(());
     }
-    batch
+
+    // A transaction commits its views one after the other, and skips what changes nothing. So a
+    // second view of each tree is the second access.
+    let views: Vec<&sled::Tree> = trees.iter().chain(trees).collect();
+    let committed = views.as_slice().transaction(|views| {
+        for (tree, key, value) in changes() {
+            let value = value.map(sled::IVec::from);
+            for view in [&views[tree], &views[trees.len() + tree]] {
+                match &value {
+                    Some(value) => view.insert(key, value)?,
+                    None => view.remove(key)?,
+                };
+            }
+        }
+        Ok(())
+    });
+    committed.map_err(|error| match error {
+        TransactionError::Abort(error) | TransactionError::Storage(error) => error,
+    })
+}
+
+/// Whether a group only adds a few short values to the log and its metadata, each atomic by itself.
+fn is_small(group: &[Arc<QueuedWrite>]) -> bool {
+    let is_one_value = |write: &Arc<QueuedWrite>| matches!(write.changes[..], [(_, Some(_))]);
+    let values_in = |tree| group.iter().filter(|write| write.tree == tree).count();
+    let bytes: usize = group.iter().map(|write| write.bytes).sum();
+
+    group.iter().all(is_one_value)
+        && bytes <= SMALL_GROUP_BYTES
+        && values_in(Tree::Log) <= SMALL_GROUP_VALUES
+        && values_in(Tree::Meta) <= SMALL_GROUP_VALUES
+        && values_in(Tree::State) == 0
 }
 
 impl Disk for Database {
@@ -355,25 +429,21 @@ impl Disk for Database {
         &self.dir
     }
 
-    fn write(&self, tree: Tree, mut changes: Vec<DiskWrite>) -> Result<(), StoreError> {
-        let tree = self.tree(tree);
-        let write = || match changes.len() {
-            // For a batch sled flushes its buffer twice and wakes many threads. A single change is
-            // atomic without that.
-            1 => match changes.pop() {
-                Some((key, Some(value))) => tree.insert(key, value).map(drop),
-                Some((key, None)) => tree.remove(key).map(drop),
-                None => Ok(()),
-            },
-            _ => tree.apply_batch(batch(changes)),
-        };
-        self.broken.guard(&self.dir, || {
-            write().map_err(|error| failed(&self.dir, error))
-        })
+    fn write(&self, tree: Tree, changes: Vec<DiskWrite>) -> Result<(), StoreError> {
+        if self.backlog.push(tree, changes, &self.broken)? {
+            self.flusher.request_sync();
+        }
+        Ok(())
     }
 
     fn get(&self, tree: Tree, key: &[u8]) -> Result<Option<Vec<u8>>, StoreError> {
         self.broken.guard(&self.dir, || {
+            let queued = self.backlog.writes_of(tree);
+            let mut changes = queued.iter().flat_map(|write| &write.changes);
+            if let Some((_, value)) = changes.rfind(|(changed, _)| changed == key) {
+                return Ok(value.clone());
+            }
+
             let value = self
                 .tree(tree)
                 .get(key)
@@ -389,24 +459,63 @@ impl Disk for Database {
         before: Option<&[u8]>,
         each: ScanCallback<'_>,
     ) -> Result<(), StoreError> {
+        let is_before_end = |key: &[u8]| before.is_none_or(|before| key < before);
+
+        // The newest queued change of each key hides what sled has.
+        let writes = self.backlog.writes_of(tree);
+        let mut queued = BTreeMap::new();
+        for (key, value) in writes.iter().flat_map(|write| &write.changes) {
+            if key.as_slice() >= from && is_before_end(key) {
+                queued.insert(key.as_slice(), value.as_deref());
+            }
+        }
+        let queued_values = queued
+            .iter()
+            .filter_map(|(key, value)| Some((*key, (*value)?)));
+        let mut queued_values = queued_values.peekable();
+
         self.broken.guard(&self.dir, || {
             for pair in self.tree(tree).range(from..) {
                 let (key, value) = pair.map_err(|error| failed(&self.dir, error))?;
-                if before.is_some_and(|before| &*key >= before)
-                    || each(&key, &value) == ControlFlow::Break(())
-                {
+                if !is_before_end(&key) {
                     break;
                 }
+
+                while let Some((key, value)) = queued_values.next_if(|(next, _)| *next <= &*key) {
+                    if each(key, value).is_break() {
+                        return Ok(());
+                    }
+                }
+                if !queued.contains_key(&*key) && each(&key, &value).is_break() {
+                    return Ok(());
+                }
             }
+
+            let _ = queued_values.try_for_each(|(key, value)| each(key, value));
             Ok(())
         })
     }
 
-    fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()> {
+    fn barrier(&self, mut done: BarrierCallback) -> BoxFuture<'static, ()> {
+        // Far behind, the caller waits for the sync itself. That bounds the backlog without blocking
+        // a thread.
+        let mut finished = None;
+        if self.backlog.is_congested() {
+            let (sender, receiver) = oneshot::channel::<()>();
+            finished = Some(receiver);
+            done = Box::new(move |result| {
+                done(result);
+                drop(sender);
+            });
+        }
+
         let queue = self.flusher.queue();
         Box::pin(async move {
             if let Err(rejected) = queue.send(done).await {
                 rejected.0(Err(StoreError::no_flusher()));
+            }
+            if let Some(finished) = finished {
+                let _ = finished.await;
             }
         })
     }
@@ -437,6 +546,56 @@ pub(crate) fn read_witness(dir: &Path) -> Result<Vec<u8>, StoreError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn pairs(database: &Database, from: u8, before: u8) -> Vec<(u8, u8)> {
+        let mut pairs = Vec::new();
+        let mut collect = |key: &[u8], value: &[u8]| {
+            pairs.push((key[0], value[0]));
+            ControlFlow::Continue(())
+        };
+        database
+            .scan(Tree::Log, &[from], Some(&[before]), &mut collect)
+            .unwrap();
+        pairs
+    }
+
+    #[test]
+    fn queued_writes_are_read_at_once_and_stored_when_the_database_closes() {
+        let parent = tempfile::tempdir().unwrap();
+        let dir = parent.path().join("store");
+        create_if_missing(&dir, None, OPEN_TIMEOUT).unwrap();
+        let open_and_write = |changes: &[(u8, Option<u8>)]| {
+            let database = Database::open(&dir, OPEN_TIMEOUT).unwrap();
+            for (key, value) in changes {
+                let change = (vec![*key], value.map(|value| vec![value]));
+                database.write(Tree::Log, vec![change]).unwrap();
+            }
+            database
+        };
+        let stored = [(2, Some(0)), (4, Some(0)), (6, Some(0)), (7, Some(0))];
+        drop(open_and_write(&stored));
+
+        let queued = [
+            (1, Some(1)),
+            (2, None),
+            (3, Some(1)),
+            (4, Some(1)),
+            (4, Some(2)),
+            (8, Some(1)),
+        ];
+        // The second time, sled has these changes.
+        for changes in [&queued[..], &[]] {
+            let database = open_and_write(changes);
+            assert_eq!(
+                pairs(&database, 0, 9),
+                [(1, 1), (3, 1), (4, 2), (6, 0), (7, 0), (8, 1)]
+            );
+            assert_eq!(pairs(&database, 2, 7), [(3, 1), (4, 2), (6, 0)]);
+            let values = [2, 4, 6].map(|key| database.get(Tree::Log, &[key]).unwrap());
+            assert_eq!(values, [None, Some(vec![2]), Some(vec![0])]);
+            assert_eq!(database.get(Tree::Meta, &[4]).unwrap(), None);
+        }
+    }
 
     #[test]
     fn a_read_that_never_returns_is_an_error() {

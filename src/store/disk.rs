@@ -55,7 +55,7 @@ pub(crate) trait Disk: Send + Sync + 'static {
     ) -> Result<(), StoreError>;
 
     /// Requests a sync of all earlier writes, and calls `done` with its result. The future
-    /// completes when the request is queued, not when it is done, and waits if the queue is full.
+    /// completes when the request is queued, not when it is done, and waits if the disk is far behind.
     fn barrier(&self, done: BarrierCallback) -> BoxFuture<'static, ()>;
 
     /// Replaces the witness: a copy of the vote and of the end of the log, kept outside the trees,

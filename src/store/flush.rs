@@ -63,14 +63,20 @@ impl Flusher {
     pub(crate) fn queue(&self) -> mpsc::Sender<BarrierCallback> {
         self.queue.clone()
     }
+
+    /// Requests a sync for which nobody waits.
+    pub(crate) fn request_sync(&self) {
+        // If the queue is full, a sync will begin anyway.
+        let _ = self.queue.try_send(Box::new(drop));
+    }
 }
 
 impl Drop for Flusher {
     /// Waits for the thread, because it holds the database open.
     fn drop(&mut self) {
         self.closing.cancel();
-        // Wake the thread. If the queue is full, it is awake anyway.
-        let _ = self.queue.try_send(Box::new(drop));
+        // This wakes the thread.
+        self.request_sync();
 
         if let Some(thread) = self
             .thread

@@ -2,8 +2,9 @@
 //! crate that uses sled. It knows nothing of the network or of the Raft group.
 //!
 //! Follow one entry. openraft appends it to the [`LogStore`], which packs it into a run (`runs.rs`),
-//! splits that into parts with checksums (`record.rs`), and writes them to sled (`database.rs`). A
-//! thread syncs the file (`flush.rs`). Once the entry is committed, `state/state_machine.rs` applies
+//! splits that into parts with checksums (`record.rs`), and queues them (`backlog.rs`). A thread
+//! (`flush.rs`) writes them to sled and syncs its file (`database.rs`).
+//! Once the entry is committed, `state/state_machine.rs` applies
 //! it with `engine/state_machine/`. Later a snapshot covers it (`snapshots.rs`), and it is purged.
 //!
 //! Promises:
@@ -23,6 +24,7 @@
 //!   less, it lost data.
 
 mod applied;
+mod backlog;
 pub mod blocking;
 pub mod codec;
 mod database;

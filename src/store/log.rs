@@ -500,16 +500,18 @@ impl LogStore {
 
 /// Deletes purged entries in the background as long as the log is open.
 async fn delete_purged(inner: Weak<LogInner>) {
-    // First wait until the purge record is durable: without it the deleted entries would look like
-    // a loss. Do not hold `inner` meanwhile, because that would keep the database open.
-    let Some(durable) = inner.upgrade().map(|inner| barrier(&*inner.disk)) else {
-        return;
-    };
-    let mut more = durable.await.is_ok();
-    while more {
+    // The first sync makes the purge record durable: without it the deleted entries would look like
+    // a loss. The later ones keep the deletions from piling up before an append. Do not hold `inner`
+    // meanwhile, because that would keep the database open.
+    while let Some(synced) = inner.upgrade().map(|inner| barrier(&*inner.disk)) {
+        // If either step fails the store is broken, and the next write reports it.
+        if synced.await.is_err() {
+            return;
+        }
         let Some(inner) = inner.upgrade() else { return };
-        // If this fails the store is broken, and the next write reports it.
-        more = LogStore { inner }.delete_some_purged().unwrap_or(false);
+        if !(LogStore { inner }).delete_some_purged().unwrap_or(false) {
+            return;
+        }
         tokio::task::yield_now().await;
     }
 }

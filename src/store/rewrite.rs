@@ -136,7 +136,7 @@ pub(crate) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreE
 
 /// Blocks until all writes to `store` are durable. Nobody else may use the store.
 fn sync_blocking(store: &Store) -> Result<(), StoreError> {
-    // `barrier` waits only for room in the queue of the disk. That is empty, so one poll is enough.
+    // `barrier` queues its request at the first poll, because nobody else fills that queue.
     let (sender, synced) = mpsc::sync_channel(1);
     store
         .disk

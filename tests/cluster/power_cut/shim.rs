@@ -12,6 +12,7 @@ use std::{
     collections::BTreeMap,
     ffi::{CStr, c_char, c_int, c_long, c_uint, c_void},
     sync::{Mutex, MutexGuard, OnceLock},
+    time::Duration,
 };
 
 unsafe extern "C" {
@@ -25,6 +26,8 @@ const FSYNC: u8 = 4;
 const FDATASYNC: u8 = 5;
 const RENAME: u8 = 6;
 const UNLINK: u8 = 7;
+
+const SYNC_TIME: Duration = Duration::from_millis(2);
 
 const WRITE_ONLY_CREATE_APPEND: c_int = 0o1 | 0o100 | 0o2000;
 
@@ -166,6 +169,8 @@ pub unsafe extern "C" fn fsync(file: c_int) -> c_int {
 
 #[unsafe(no_mangle)]
 pub unsafe extern "C" fn fdatasync(file: c_int) -> c_int {
+    // Other threads go on writing meanwhile, as they do with a real disk.
+    std::thread::sleep(SYNC_TIME);
     synced(FDATASYNC, file)
 }
 

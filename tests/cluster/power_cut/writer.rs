@@ -7,6 +7,7 @@
 
 use std::{fs::File, io::Write, path::Path, sync::Arc};
 
+use base64::{Engine, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use openraft::{
     EntryPayload, RaftLogReader, RaftSnapshotBuilder,
@@ -19,6 +20,7 @@ use roster_engine::state_machine::State;
 use roster_engine_test_support::Chance;
 use roster_model::{
     Instance, Namespace, NamespaceOperation, PersistentOperation, Proposal, ProposalId, ServiceKey,
+    limits,
 };
 use roster_store::{
     LogStore, Store, encode_snapshot,
@@ -27,10 +29,50 @@ use roster_store::{
     types::{Entry, LeaderId, LogId, RaftCommand, SnapshotMeta, TypeConfig, Vote},
 };
 use roster_wire::raft::{decode_command, encode_command};
+use serde::{Deserialize, Serialize};
 use tokio::task::JoinHandle;
 
 const INCARNATIONS: u64 = 3;
 const TURNS: u64 = 70;
+/// In a [`Workload::Bulk`], a snapshot and a purge follow so many bytes of values.
+const PURGE_BYTES: usize = 2 << 20;
+
+/// What the writer does.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Workload {
+    /// All kinds of operations, with small entries.
+    Mixed,
+    /// Rounds in which each of the `writers` appends a value that cannot be compressed. It has
+    /// between half of `bytes` and `bytes`.
+    Bulk {
+        writers: usize,
+        bytes: usize,
+        rounds: usize,
+    },
+}
+
+/// A proposal that replaces one of a few values by `bytes` random characters.
+fn bulk_proposal(number: u64, bytes: usize, chance: &mut Chance) -> (ProposalId, Proposal) {
+    assert!(bytes <= limits::VALUE_BYTES);
+    let mut random = vec![0; bytes / 4 * 3];
+    fastrand::Rng::with_seed(chance.next_u64()).fill(&mut random);
+    let namespace = Namespace {
+        id: format!("n{}", number % 2).into(),
+        name: "bulk".into(),
+        description: Some(BASE64_STANDARD.encode(random).into()),
+    };
+
+    let id = ProposalId {
+        origin: 1,
+        number,
+        oldest: number,
+    };
+    let operation = match number {
+        0 | 1 => NamespaceOperation::Create(namespace),
+        _ => NamespaceOperation::Update(namespace),
+    };
+    (id, Proposal::Namespace(operation))
+}
 
 fn proposal(number: u64, chance: &mut Chance) -> (ProposalId, Proposal) {
     // Some proposals are removed again, and so are some origins.
@@ -140,6 +182,13 @@ impl Writer {
         let entries: Vec<Entry> = (first..first + count)
             .map(|index| entry(index, &mut self.chance, term))
             .collect();
+        self.append_entries(entries).await;
+    }
+
+    /// Appends the next entries of the log, and does not wait until they are acknowledged.
+    async fn append_entries(&mut self, entries: Vec<Entry>) {
+        let (first, term) = (self.progress.next, self.progress.term);
+        let count = entries.len() as u64;
         let number = self.begin(&format!("append {first} {count} {term}"));
         let (told, hears) = TypeConfig::oneshot();
         self.log
@@ -226,7 +275,8 @@ impl Writer {
         self.vote().await;
     }
 
-    async fn snapshot(&mut self) {
+    /// Writes a snapshot, and purges all but `kept` of the entries in it.
+    async fn snapshot(&mut self, kept: u64) {
         let Some(applied) = self
             .progress
             .applied
@@ -242,7 +292,7 @@ impl Writer {
         builder.build_snapshot().await.expect("is written");
         note(&self.notes, &format!("snapshot {}", applied.index));
         self.progress.snapshot = Some(applied.index);
-        let upto = applied.index.saturating_sub(self.chance.below(30));
+        let upto = applied.index.saturating_sub(kept);
         let found = self
             .log
             .try_get_log_entries(upto..=upto)
@@ -300,7 +350,10 @@ impl Writer {
         match self.chance.below(12) {
             0 => self.vote().await,
             1 => self.cut().await,
-            2 => self.snapshot().await,
+            2 => {
+                let kept = self.chance.below(30);
+                self.snapshot(kept).await;
+            }
             3 => {
                 let name = format!("note{}", self.chance.below(3));
                 self.store
@@ -319,6 +372,43 @@ impl Writer {
         }
     }
 
+    async fn mixed(&mut self, incarnation: u64) {
+        for turn in 0..TURNS {
+            if incarnation == 1 && turn == TURNS / 2 {
+                self.install().await;
+            }
+            self.turn().await;
+        }
+    }
+
+    async fn bulk(&mut self, writers: usize, max_bytes: usize, rounds: usize) {
+        let mut unpurged_bytes = 0;
+        for _ in 0..rounds {
+            // The entries are made first, so that they are appended at the same time.
+            let mut entries = Vec::new();
+            for index in (self.progress.next..).take(writers) {
+                let bytes = max_bytes - self.chance.index(max_bytes / 2);
+                let (id, proposal) = bulk_proposal(index, bytes, &mut self.chance);
+                let command = RaftCommand(encode_command(&id, &proposal.into()));
+                entries.push(Entry {
+                    log_id: log_id(self.progress.term, index),
+                    payload: EntryPayload::Normal(command),
+                });
+                unpurged_bytes += bytes;
+            }
+            for entry in entries {
+                self.append_entries(vec![entry]).await;
+            }
+            self.settle().await;
+            self.apply(self.progress.next - 1).await;
+
+            if unpurged_bytes >= PURGE_BYTES {
+                unpurged_bytes = 0;
+                self.snapshot(0).await;
+            }
+        }
+    }
+
     /// Waits until all appended entries are acknowledged.
     async fn settle(&mut self) {
         for waits in std::mem::take(&mut self.under_way) {
@@ -328,12 +418,16 @@ impl Writer {
 }
 
 /// Works with a store below `root`.
-pub async fn work(root: &Path, seed: u64) {
+pub async fn work(root: &Path, seed: u64, workload: Workload) {
     let notes = Arc::new(Mutex::new(
         File::create(root.join("notes")).expect("is made"),
     ));
     let (mut progress, mut chance) = (Progress::default(), Chance::new(seed, 0));
-    for incarnation in 0..INCARNATIONS {
+    let incarnations = match workload {
+        Workload::Mixed => INCARNATIONS,
+        Workload::Bulk { .. } => 1,
+    };
+    for incarnation in 0..incarnations {
         let store = Store::open(&root.join("raft"), &KeyRing::default()).expect("opens");
         let (log, machine) = (store.log(), store.state_machine(Arc::new(drop)));
         let seen = (
@@ -358,11 +452,13 @@ pub async fn work(root: &Path, seed: u64) {
         if incarnation == 0 {
             writer.vote().await;
         }
-        for turn in 0..TURNS {
-            if incarnation == 1 && turn == TURNS / 2 {
-                writer.install().await;
-            }
-            writer.turn().await;
+        match workload {
+            Workload::Mixed => writer.mixed(incarnation).await,
+            Workload::Bulk {
+                writers,
+                bytes,
+                rounds,
+            } => writer.bulk(writers, bytes, rounds).await,
         }
         writer.settle().await;
         progress = writer.progress;
