@@ -437,8 +437,7 @@ impl Group {
         let answer = match timeout_at(deadline, client.change(request)).await {
             Ok(Ok(answer)) => answer,
             Ok(Err(status)) if is_refused(&status) => {
-                let why = format!("nothing listens at {at}");
-                return Err(MemberChangeError::Unavailable(why));
+                return Err(MemberChangeError::NotListening(at.into()));
             }
             Ok(Err(status)) => {
                 let why = format!("{at}: {}", status.message());

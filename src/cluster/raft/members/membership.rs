@@ -17,7 +17,7 @@ use compact_str::CompactString;
 use futures_util::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use openraft::{
     ChangeMembers,
-    errors::{ChangeMembershipError, ClientWriteError, ForwardToLeader, RaftError},
+    errors::{ChangeMembershipError, ClientWriteError, ForwardReason, RaftError},
 };
 use roster_engine::acl::OperationId;
 use roster_model::{
@@ -56,10 +56,12 @@ const JOINT_PAUSE: Duration = Duration::from_secs(1);
 /// so no id is ever used twice.
 const FIRST_JOINED_ID: u64 = 1_000;
 
+type WriteError = RaftError<TypeConfig, ClientWriteError<TypeConfig>>;
+
 impl Group {
     /// Changes a member, or transfers the leadership, through whichever node leads. Retries while
-    /// there is no leader or the leader changes, until the operation times out. Returns the id of
-    /// the affected member. After `GroupError::Unknown` the change may still be made.
+    /// no leader has a quorum, until the operation times out. Returns the id of the affected
+    /// member. After `GroupError::Unknown` the change may still be made.
     pub(crate) async fn change(
         &self,
         change: Change,
@@ -82,7 +84,7 @@ impl Group {
 
             match result {
                 Ok(id) => return Ok(id),
-                Err(MemberChangeError::NotLeader) => {}
+                Err(MemberChangeError::NotLeader | MemberChangeError::NotListening(_)) => {}
                 Err(MemberChangeError::Unavailable(why)) => {
                     return Err(GroupError::Unavailable(why));
                 }
@@ -94,13 +96,8 @@ impl Group {
             }
 
             if Instant::now() + PAUSE >= deadline {
-                return Err(GroupError::Unavailable(match leader {
-                    Some(leader) if self.running_as(&leader).is_some() => {
-                        "another member became the leader".into()
-                    }
-                    Some(leader) => format!("{} does not lead", leader.leader()),
-                    None => "no leader has a quorum".into(),
-                }));
+                let why = "no leader has a quorum; start more members";
+                return Err(GroupError::Unavailable(why.into()));
             }
             sleep(PAUSE).await;
         }
@@ -752,10 +749,7 @@ impl RunningRaft {
     /// As the leader: commits a blank entry, whose index makes the id of a new member unique.
     /// Returns that id.
     async fn new_member_id(&self) -> Result<u64, MemberChangeError> {
-        let blank = timeout(COMMIT_TIMEOUT, self.raft.write_blank()).await;
-        let blank = blank
-            .map_err(|_| MemberChangeError::no_quorum())?
-            .map_err(MemberChangeError::of_write)?;
+        let blank = commit_step(|| self.raft.write_blank()).await?;
         Ok(FIRST_JOINED_ID + blank.log_id.index)
     }
 
@@ -769,10 +763,7 @@ impl RunningRaft {
 
     /// As the leader: adds a learner with this id, without waiting for it to catch up.
     async fn add_with_id(&self, id: u64, member: RaftMember) -> Result<(), MemberChangeError> {
-        let added = timeout(COMMIT_TIMEOUT, self.raft.add_learner(id, member, false)).await;
-        added
-            .map_err(|_| MemberChangeError::no_quorum())?
-            .map_err(MemberChangeError::of_write)?;
+        commit_step(|| self.raft.add_learner(id, member.clone(), false)).await?;
         Ok(())
     }
 
@@ -848,11 +839,11 @@ impl RunningRaft {
         change: ChangeMembers<u64, RaftMember>,
     ) -> Result<(), MemberChangeError> {
         let before = *self.metrics().membership_config.log_id();
-        let committed = timeout(COMMIT_TIMEOUT, self.raft.change_membership(change, true)).await;
-        let error = match committed.map_err(|_| MemberChangeError::no_quorum())? {
-            Ok(_) => return Ok(()),
-            Err(error) => MemberChangeError::of_write(error),
+        let Err(error) = commit_step(|| self.raft.change_membership(change.clone(), true)).await
+        else {
+            return Ok(());
         };
+
         // A change of voters takes two log entries. If the first was written, the next leader may
         // finish the change.
         let has_begun = *self.metrics().membership_config.log_id() != before;
@@ -861,6 +852,29 @@ impl RunningRaft {
         } else {
             error
         })
+    }
+}
+
+/// Commits one step of a change. Openraft rejects a write while the leader's lease has expired,
+/// which is common on a busy machine. The step is then repeated, so that the change does not stop
+/// halfway.
+async fn commit_step<T, F>(write: impl Fn() -> F) -> Result<T, MemberChangeError>
+where
+    F: Future<Output = Result<T, WriteError>>,
+{
+    let last_attempt = Instant::now() + COMMIT_TIMEOUT;
+    loop {
+        let Ok(result) = timeout(COMMIT_TIMEOUT, write()).await else {
+            return Err(MemberChangeError::no_quorum());
+        };
+        match result {
+            Err(RaftError::APIError(ClientWriteError::ForwardToLeader(to)))
+                if to.reason == ForwardReason::LeaseExpired && Instant::now() < last_attempt =>
+            {
+                sleep(PAUSE).await;
+            }
+            result => return result.map_err(MemberChangeError::of_write),
+        }
     }
 }
 
@@ -895,9 +909,13 @@ fn change_to_leave_joint(members: &RaftMembership) -> ChangeMembers<u64, RaftMem
 /// Why the members were not changed.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum MemberChangeError {
-    /// Another member leads now, or will soon. Ask that one.
-    #[error("the node that was asked does not lead")]
+    /// The node does not lead, or has no quorum at the moment. Ask the leader again.
+    #[error("the node that was asked does not lead a quorum")]
     NotLeader,
+    /// The request was not sent, because the node at this address does not run. If it was the
+    /// leader, another one will be elected.
+    #[error("nothing listens at {0}")]
+    NotListening(String),
     /// A node that the change needs does not answer, or is busy. Nothing changed, and trying again
     /// may help.
     #[error("{0}")]
@@ -922,12 +940,8 @@ impl MemberChangeError {
     /// Classifies why openraft did not commit a log entry for a change of the members: the caller
     /// should ask the leader again (`NotLeader`), nothing changed (`Unavailable`), or the change
     /// may still be made (`Unknown`).
-    fn of_write(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Self {
+    fn of_write(error: WriteError) -> Self {
         match error {
-            RaftError::APIError(ClientWriteError::ForwardToLeader(ForwardToLeader {
-                leader_id: None,
-                ..
-            })) => Self::Unavailable("no leader has a quorum; start more members".into()),
             RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Self::NotLeader,
             // A new leader must first commit an entry of its own. The caller asks again in a
             // moment.

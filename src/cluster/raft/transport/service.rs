@@ -633,7 +633,9 @@ impl Raft for RaftService {
         let deadline = Instant::now() + OPERATION_TIMEOUT.min(Duration::from_millis(timeout));
         let result = match self.0.change_as_leader(change, audited, deadline).await {
             Ok(id) => Answer::Done(id),
-            Err(MemberChangeError::NotLeader) => Answer::NotLeader(proto::NotLeader::default()),
+            Err(MemberChangeError::NotLeader | MemberChangeError::NotListening(_)) => {
+                Answer::NotLeader(proto::NotLeader::default())
+            }
             Err(MemberChangeError::Unavailable(why)) => Answer::Refused(why),
             Err(MemberChangeError::Conflict(why)) => Answer::Conflict(why),
             Err(MemberChangeError::NoMember(address)) => Answer::NoMember(address),

@@ -10,6 +10,7 @@ use super::{
     faults::is_whole,
     machine::{NON_VOTER_TIMEOUT, address},
     requests::{Answer, Request},
+    sockets::Block,
 };
 use crate::raft::MemberChange;
 
@@ -135,6 +136,65 @@ fn a_dead_non_voter_costs_no_quorum_and_is_not_promoted() {
     let leader = cluster.leader().expect("was elected");
     cluster.kill((leader + 1) % VOTERS.len());
     assert_eq!(cluster.ask(leader, Request::Make(1)), Some(Answer::Done));
+}
+
+/// Returns a leader whose followers have been dead for longer than its lease, and the request to
+/// promote a non-voter.
+fn leader_without_lease() -> (Cluster, usize, Request) {
+    let mut cluster = started();
+    let node = add_non_voter(&mut cluster);
+    assert_is_non_voter(&mut cluster, node, 3);
+    let leader = cluster.leader().expect("was elected");
+    for follower in VOTERS.into_iter().filter(|voter| *voter != leader) {
+        cluster.kill(follower);
+    }
+    cluster.pass(Duration::from_secs(3));
+
+    let address = address(&cluster.name(node)).to_string();
+    let promote = MemberChange::SetSuffrage(address, Suffrage::Voter);
+    (cluster, leader, Request::Members(promote))
+}
+
+#[test]
+fn a_change_of_the_members_waits_until_the_leader_has_renewed_its_lease() {
+    let (mut cluster, leader, promote) = leader_without_lease();
+    let mut answered = cluster.send(leader, promote).expect("the node runs");
+    cluster.pass(Duration::from_millis(500));
+    for follower in VOTERS.into_iter().filter(|voter| *voter != leader) {
+        cluster.start(follower);
+    }
+
+    cluster.pass(Duration::from_secs(10));
+    assert_eq!(answered.try_recv(), Ok(Answer::Done));
+    assert_eq!(cluster.seen[leader].voters, 4);
+}
+
+#[test]
+fn a_change_of_the_members_waits_for_the_successor_of_a_dead_leader() {
+    let mut cluster = started();
+    let node = add_non_voter(&mut cluster);
+    assert_is_non_voter(&mut cluster, node, 3);
+    let leader = cluster.leader().expect("was elected");
+    let address = address(&cluster.name(node)).to_string();
+    let promote = MemberChange::SetSuffrage(address, Suffrage::Voter);
+
+    // Only the process is dead, so its machine refuses connections.
+    cluster.kill(leader);
+    cluster.block(node, leader, Some(Block::Reset));
+    cluster.machines[node]
+        .lock()
+        .with_group(|group| group.clients.retain(|_| false));
+
+    let answer = cluster.ask(node, Request::Members(promote));
+    assert_eq!(answer, Some(Answer::Done));
+}
+
+#[test]
+fn a_change_of_the_members_fails_if_the_quorum_stays_away() {
+    let (mut cluster, leader, promote) = leader_without_lease();
+    let answer = cluster.ask(leader, promote).expect("the node runs");
+    assert_rejected(&answer, "no leader has a quorum");
+    assert_eq!(cluster.seen[leader].voters, 3);
 }
 
 #[test]
