@@ -295,7 +295,7 @@ async fn add_to_directory(
     delete_leftovers(dir, &name)?;
 
     // Only a good backup gets its final name.
-    let (_, meta) = read_snapshot(&unconfirmed, keys)
+    let store_ids = read_store_ids(&unconfirmed, keys)
         .context("the backup has not passed its check, so it does not count")?;
     ensure!(
         backup.is_current,
@@ -306,12 +306,10 @@ async fn add_to_directory(
     );
 
     // Behind a load balancer, the status and the backup may have come from different nodes.
-    let mut members = meta.last_membership.nodes();
     let known = raft.unwrap_or_default().members;
+    let is_known = |store_id: String| known.iter().any(|member| member.store_id == store_id);
     ensure!(
-        members.any(|(_, member)| known
-            .iter()
-            .any(|one| one.store_id == member.node.to_string())),
+        store_ids.into_iter().any(is_known),
         TransientError::new(format!(
             "the cluster of {} is uncertain, so it does not count; ask a healthy member",
             unconfirmed.display()
@@ -323,7 +321,24 @@ async fn add_to_directory(
     durable::move_to(&unconfirmed, &file)?;
     report_saved(target, &file, &backup)?;
 
+    // An attempt has no cluster in its name if it began while the node was not a member yet.
+    let nameless = ScheduledName {
+        time: name.time.clone(),
+        cluster: None,
+    };
+    let mut leftovers = earlier_backups(dir, &nameless, UNCONFIRMED)?;
+    leftovers
+        .retain(|file| read_store_ids(file, keys).is_ok_and(|ids| ids.into_iter().any(is_known)));
+    delete(&leftovers)?;
+
     delete_oldest(dir, &name, keep)
+}
+
+/// Verifies a backup, and returns the store ids of its members, which identify its cluster.
+fn read_store_ids(file: &Path, keys: &KeyRing) -> anyhow::Result<Vec<String>> {
+    let (_, meta) = read_snapshot(file, keys)?;
+    let members = meta.last_membership.nodes();
+    Ok(members.map(|(_, member)| member.node.to_string()).collect())
 }
 
 /// Fails if the `existing` backups are all of other clusters, unless the operator expects that. A

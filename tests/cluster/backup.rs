@@ -93,11 +93,12 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
 
     // Only old backups of this cluster are removed. Their names end with the id of the cluster.
     let node = &cluster.nodes[0];
-    // The name of a backup ends with the id of its cluster.
     back_up_into(dir, node, 2).expect("succeeds");
     let first = file_names(dir).pop_first().expect("a backup");
     let (_, ending) = first.rsplit_once('-').expect("names its cluster");
-    fs::remove_file(dir.join(&first)).expect("removes");
+    // An attempt has no id if it began while its node was not a member yet.
+    let without_id = "roster-2003-02-01T000000Z.backup.unconfirmed";
+    fs::rename(dir.join(&first), dir.join(without_id)).expect("renames");
 
     let to_remove = BTreeSet::from([
         format!("roster-2001-01-01T000000Z-{ending}"),
@@ -109,6 +110,8 @@ async fn scheduled_backups_keep_the_newest_and_only_a_good_one_counts() {
         format!("roster-2999-01-01T000000Z-{ending}"),
         "roster-before-the-upgrade.backup".to_owned(),
         "roster-2000-01-01T000000Z.backup".to_owned(),
+        // Nothing shows that this file is of this cluster.
+        "roster-2000-01-01T000000Z.backup.unconfirmed".to_owned(),
     ]);
     for name in to_remove.union(&to_keep) {
         fs::write(dir.join(name), "").expect("writes");
@@ -217,8 +220,7 @@ async fn start_failing_backup(dir: &Path, server: &str, reason: &str) -> ChildPr
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
-    let timers = [SHORT_WRITE_TIMEOUT, SHORT_ELECTION_TIMEOUT].concat();
-    let mut cluster = Cluster::start_with(&timers).await;
+    let mut cluster = Cluster::start_with(SHORT_WRITE_TIMEOUT).await;
     publish_with_retries(&cluster.nodes[0], "db", "secret").await;
     cluster.nodes[1..].iter_mut().for_each(NodeProcess::kill);
 
