@@ -226,17 +226,20 @@ async fn a_scheduled_backup_waits_for_a_leader_and_for_its_node() {
 
     let root = tempfile::tempdir().expect("a directory");
     let mut backups = Vec::new();
-    for (node, reason) in cluster
-        .nodes
-        .iter()
-        .zip(["may be outdated", "cannot reach"])
-    {
+    for (servers, reason) in [
+        (cluster.addresses(), "may be outdated"),
+        (cluster.nodes[1].address.clone(), "cannot reach"),
+    ] {
         let dir = root.path().join(reason);
-        backups.push((start_failing_backup(&dir, &node.address, reason).await, dir));
+        backups.push((start_failing_backup(&dir, &servers, reason).await, dir));
     }
-    cluster.nodes[1..]
-        .iter_mut()
-        .for_each(NodeProcess::start_again);
+
+    // The short timeout has made the first attempt fail. On a slow machine it would fail all.
+    for node in &mut cluster.nodes[1..] {
+        let flags = &mut node.launch.more;
+        flags.retain(|flag| !SHORT_WRITE_TIMEOUT.contains(&flag.as_str()));
+        node.start_again();
+    }
 
     for (mut backup, dir) in backups {
         let status = until("it ends", DEADLINE, async || {
