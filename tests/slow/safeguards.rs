@@ -6,7 +6,7 @@ use std::{io::ErrorKind, net::Ipv4Addr, time::Duration};
 use roster_harness::proxy::LinkCondition;
 use roster_process::free_ports;
 use serde_json::json;
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::Instant};
 
 use crate::{
     health::wait_for_state,
@@ -22,6 +22,10 @@ const PYTHON: &str = "Nacos-Python-Client:v3.2.0";
 const OVER_HTTP: &str = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=81";
 /// A node that starts does not wait long for the instances of silent members.
 const QUICK_START: &[&str] = &["--startup-sync-timeout", "2s"];
+/// The size of each config of an import.
+const LARGE_BYTES: usize = 100_000;
+/// The bytes per second of a link that needs half a minute for an import.
+const LINK_RATE: u32 = 200_000;
 
 const FIREWALL: LinkCondition = LinkCondition {
     cut: false,
@@ -43,10 +47,8 @@ fn limited_to(bytes_per_second: u32) -> LinkCondition {
     }
 }
 
-async fn import(node: &Node, count: usize) {
-    for number in 0..count {
-        publish_with_retries(node, &format!("large-{number}"), &random_text(100_000)).await;
-    }
+async fn publish_large(node: &Node, number: usize) {
+    publish_with_retries(node, &format!("large-{number}"), &random_text(LARGE_BYTES)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -56,7 +58,9 @@ async fn a_node_that_is_far_behind_takes_no_service_away_from_the_only_other_one
         unreachable!("there are three nodes")
     };
     behind.stop().await;
-    import(ahead, 20).await;
+    for number in 0..20 {
+        publish_large(ahead, number).await;
+    }
     publish_with_retries(ahead, "app", "new").await;
     // A restart may forget the last commit index, but not the one before.
     publish_with_retries(ahead, "other", "newer").await;
@@ -146,8 +150,15 @@ async fn a_node_that_catches_up_with_an_import_stays_ready_and_takes_writes() {
     let provider = far.connect(JAVA).await;
     provider.register("orders", 80).await;
 
-    links.set(&links_to((index + 1) % 3), limited_to(200_000));
-    import(leader, 60).await;
+    // The import outruns the link, however slow this machine is.
+    let (narrow, began) = (links_to((index + 1) % 3), Instant::now());
+    links.set(&narrow, limited_to(LINK_RATE));
+    for number in 1..=60 {
+        publish_large(leader, number).await;
+        let import_rate = (number * LARGE_BYTES) as f64 / began.elapsed().as_secs_f64();
+        links.set(&narrow, limited_to(LINK_RATE.min(import_rate as u32 / 2)));
+    }
+    links.set(&narrow, limited_to(LINK_RATE));
     wait_for_state(far, far, "catching-up").await;
 
     let stays_ready = throughout("it is ready", async || {
