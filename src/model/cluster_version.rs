@@ -6,8 +6,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// A set of kinds and fields of Raft data. Each version includes the earlier ones. That of a
-/// cluster only grows.
+/// A set of kinds and fields of Raft data, and the rules by which entries are applied. Each version
+/// allows the data of the earlier ones. That of a cluster only grows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ClusterVersion(pub u32);
 
@@ -18,7 +18,7 @@ impl ClusterVersion {
     /// The oldest version to which a cluster can be raised.
     pub const OLDEST: Self = Self(5);
     /// The newest that this binary understands. `docs/reference/compatibility.md` lists them all.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 
     /// Whether the cluster has left [`Self::FIRST`].
     pub fn was_raised(self) -> bool {

@@ -166,7 +166,7 @@ impl ConfigFormat {
 pub struct ConfigAttributes {
     /// The syntax of the content.
     pub format: ConfigFormat,
-    /// Nacos `desc`.
+    /// Nacos `desc`. It stays if a publication does not name it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub description: Option<CompactString>,
     /// The application (Nacos `appName`). It stays if a publication does not name it.
@@ -206,6 +206,22 @@ impl ConfigAttributes {
             &mut self.tags,
             before.and_then(|before| before.tags.as_ref()),
         );
+    }
+
+    /// Takes the description from the previous version, if the new one does not name it. An empty
+    /// text replaces a description, as in Nacos, but is no change for a config without one.
+    pub fn inherit_description(&mut self, before: Option<&Self>) {
+        let before = before.and_then(|before| before.description.as_ref());
+        let own = self.description.take().or_else(|| before.cloned());
+        self.description = own.filter(|text| !text.is_empty() || before.is_some());
+    }
+
+    /// Names each attribute that a publication would otherwise inherit. Published like this, a
+    /// config gets these attributes and no others.
+    pub fn make_explicit(&mut self) {
+        for inherited in [&mut self.description, &mut self.app, &mut self.tags] {
+            inherited.get_or_insert_default();
+        }
     }
 
     /// The comma-separated search tags, trimmed, without empty ones.

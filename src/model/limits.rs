@@ -58,7 +58,7 @@ pub const BETA_ADDRESSES: usize = 4_096;
 pub const GRAY_RELEASES: usize = 10;
 /// Former versions that are kept of each config, and of all its gray releases.
 pub const FORMER_CONFIGS: usize = 30;
-/// Bytes of all former versions of configs. The namespace with the most loses versions first.
+/// Bytes of all former versions of configs. `state_machine/history.rs` decides which are dropped.
 pub const FORMER_CONFIG_BYTES: usize = 64 * 1024 * 1024;
 /// Replicated audit records about services and configs. The user with the most loses one first.
 pub const DATA_AUDIT_RECORDS: usize = 10_000;

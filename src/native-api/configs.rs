@@ -388,8 +388,9 @@ fn published_attributes(
         None => ConfigAttributes::default(),
     };
 
+    // Before cluster version 6, the state machine does not keep the description.
     let description = match &request.description {
-        Some(text) if text.is_empty() => None,
+        Some(text) if text.is_empty() && stored.description.is_none() => None,
         Some(text) => Some(text.clone()),
         None => stored.description,
     };

@@ -7,8 +7,9 @@
 use base64::{Engine, prelude::BASE64_STANDARD};
 use roster_engine::state_machine::State;
 use roster_model::{
-    AuditedRequest, ChangedBy, Command, CommittedKey, Config, ConfigAttributes, ConfigKey,
-    ConfigOperation, Outcome, Proposal, ProposalId, RegistryError, StorageLimits, limits,
+    AuditedRequest, ChangedBy, ClusterVersion, Command, CommittedKey, Config, ConfigAttributes,
+    ConfigKey, ConfigOperation, Outcome, Proposal, ProposalId, RegistryError, StorageLimits,
+    limits,
 };
 use roster_wire::raft::{decode_command, encode_command};
 
@@ -79,6 +80,17 @@ fn new_log() -> Vec<Vec<u8>> {
         for (content, limits) in [("longer", roomy), ("", roomy), ("longer", no_room)] {
             commands.push(publish("rollbacks", id, &format!("x{content}"), limits));
         }
+    }
+
+    // The same publish under the rules of each cluster version.
+    for version in ClusterVersion::OLDEST.0..=ClusterVersion::NEWEST.0 {
+        commands.push(Proposal::RaiseVersion(ClusterVersion(version)).into());
+        let id = version.to_string();
+        let mut described = publish("rules", &id, "described", roomy);
+        if let Proposal::Config(ConfigOperation::Publish { config, .. }) = &mut described.change {
+            config.attributes.description = Some("text".into());
+        }
+        commands.extend([described, publish("rules", &id, "plain", roomy)]);
     }
 
     let mut log = raft_data::commands();

@@ -13,7 +13,7 @@ use openraft_rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use parking_lot::Mutex;
 use roster_engine::{node::Input, serving::Fence};
-use roster_model::{CommittedChange, StoreState, Suffrage};
+use roster_model::{ClusterVersion, CommittedChange, StoreState, Suffrage};
 use roster_runtime::{Runtime, release_memory};
 use roster_store::{
     Store, StoreError,
@@ -151,7 +151,14 @@ impl Group {
 
         if self.is_alone() {
             // This node does not wait for others, so it has caught up in a moment.
-            let _ = tokio::time::timeout(ALONE_TIMEOUT, self.wait_for_recovery()).await;
+            let has_caught_up = async {
+                self.wait_for_recovery().await;
+                // The first writes of a new cluster get the newest rules too.
+                if let Ok(running) = self.running() {
+                    running.shared.version_after(ClusterVersion::FIRST).await;
+                }
+            };
+            let _ = tokio::time::timeout(ALONE_TIMEOUT, has_caught_up).await;
         }
     }
 

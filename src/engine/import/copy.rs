@@ -213,9 +213,7 @@ pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
         }
 
         CommittedValue::Config(mut config) => {
-            // Without a value, these two would stay as they were.
-            config.attributes.app.get_or_insert_default();
-            config.attributes.tags.get_or_insert_default();
+            config.attributes.make_explicit();
             Proposal::Config(ConfigOperation::publish(*config))
         }
         _ => return None,

@@ -14,6 +14,7 @@ use crate::{
     registry::address,
     state_machine::{
         State,
+        rules::Rules,
         state::Pair,
         storage::{Account, check_size},
     },
@@ -42,6 +43,7 @@ impl State {
         let command = command.into();
         let earlier_outcome = self.earlier_outcome(id);
         let mut edit = Edit {
+            rules: Rules::of(self.version()),
             state: self,
             changes: Vec::new(),
             pairs: Vec::new(),
@@ -97,6 +99,7 @@ impl State {
 /// A state that is being changed, and the changes so far.
 pub(super) struct Edit<'a> {
     pub(super) state: &'a mut State,
+    pub(super) rules: Rules,
     pub(super) changes: Vec<CommittedChange>,
     pub(super) pairs: Vec<Pair>,
     /// The limits that the proposal has brought along, if any.

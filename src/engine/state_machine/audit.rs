@@ -3,7 +3,8 @@
 //! Administrative records have their own room, so no change of a service or a config can push them
 //! out. In a full room, the user with the most records loses one: the oldest of its longest
 //! *series*, which are its records with one operation in one namespace. So a program that publishes
-//! in a loop erases only its own past.
+//! in a loop erases only its own past. Before that, deleted users and namespaces lose their oldest
+//! records, down to a small share of the room.
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -17,7 +18,7 @@ use roster_model::{
 use crate::{
     acl::AccessTarget,
     description::Description,
-    state_machine::{State, apply::Edit},
+    state_machine::{State, apply::Edit, rules::Rules},
 };
 
 /// A user, or `None` for all who did not have to log in.
@@ -27,6 +28,10 @@ type User = Option<CompactString>;
 type Rank = (usize, Reverse<u64>);
 
 const HIGHEST_RANK: Rank = (usize::MAX, Reverse(0));
+
+/// Deleted users and namespaces lose first only while they hold more than one in so many records of
+/// a room. Otherwise a deletion would erase the evidence of what has led to it.
+const DELETED_SHARE: usize = 8;
 
 /// What the records of one series have in common.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,7 +51,7 @@ impl Series {
     }
 }
 
-/// The numbers of records by their owner, which is a user or a series.
+/// The numbers of records by their owner, which is a user, a namespace or a series.
 ///
 /// Users who have left keep their last records, so there can be as many owners as records. A tree
 /// for each owner would waste memory, because even a tree with one entry allocates room for 16. So
@@ -56,6 +61,12 @@ struct RecordsByOwner<K: Ord> {
     numbers: OrdSet<(Arc<K>, u64)>,
     /// Only the owners that have records.
     ranks: OrdMap<Arc<K>, Rank>,
+    /// Those of them that are deleted, each with the number of its oldest record.
+    deleted: OrdMap<Arc<K>, u64>,
+    /// The same by that number, with how many records each has.
+    deleted_by_age: OrdMap<u64, usize>,
+    /// The sum of these counts.
+    deleted_records: usize,
 }
 
 impl<K: Ord> RecordsByOwner<K> {
@@ -79,6 +90,7 @@ impl<K: Ord> RecordsByOwner<K> {
     /// Adds the number of a record to those of its owner, or removes it. Returns the new rank of
     /// the owner, or `None` if it has no record left.
     fn set(&mut self, owner: &Arc<K>, number: u64, exists: bool) -> Option<Rank> {
+        let was_deleted = self.unmark(owner);
         let mut count = self.ranks.get(owner).map_or(0, |(count, _)| *count);
         if exists {
             self.numbers.insert((owner.clone(), number));
@@ -94,7 +106,48 @@ impl<K: Ord> RecordsByOwner<K> {
         };
         let rank = (count, Reverse(newest));
         self.ranks.insert(owner.clone(), rank);
+        if was_deleted {
+            self.mark(owner);
+        }
         Some(rank)
+    }
+
+    /// Notes whether an owner is deleted. This is forgotten while it has no records.
+    fn set_deleted(&mut self, owner: K, is_deleted: bool) {
+        if is_deleted == self.deleted.contains_key(&owner) {
+            return;
+        }
+
+        let (owner, _) = self.intern(owner);
+        if is_deleted {
+            self.mark(&owner);
+        } else {
+            self.unmark(&owner);
+        }
+    }
+
+    fn mark(&mut self, owner: &Arc<K>) {
+        let oldest = self.numbers(owner).next();
+        if let (Some(oldest), Some(&(count, _))) = (oldest, self.ranks.get(owner)) {
+            self.deleted.insert(owner.clone(), oldest);
+            self.deleted_by_age.insert(oldest, count);
+            self.deleted_records += count;
+        }
+    }
+
+    /// Returns whether the owner was marked as deleted.
+    fn unmark(&mut self, owner: &Arc<K>) -> bool {
+        let Some(oldest) = self.deleted.remove(owner) else {
+            return false;
+        };
+        self.deleted_records -= self.deleted_by_age.remove(&oldest).unwrap_or_default();
+        true
+    }
+
+    /// The oldest record of all deleted owners, if they have more than `reserve`.
+    fn oldest_of_deleted(&self, reserve: usize) -> Option<u64> {
+        let (oldest, _) = self.deleted_by_age.get_min()?;
+        (self.deleted_records > reserve).then_some(*oldest)
     }
 }
 
@@ -102,6 +155,7 @@ impl<K: Ord> RecordsByOwner<K> {
 #[derive(Clone, Debug, Default)]
 struct Room {
     users: RecordsByOwner<User>,
+    namespaces: RecordsByOwner<CompactString>,
     series: RecordsByOwner<Series>,
     user_ranking: OrdMap<Rank, Arc<User>>,
     /// A series competes only with those of the same user.
@@ -123,6 +177,11 @@ impl Room {
             self.user_ranking.insert(rank, user.clone());
         }
 
+        if let Some(namespace) = &record.request.namespace {
+            let (namespace, _) = self.namespaces.intern(namespace.clone());
+            self.namespaces.set(&namespace, record.number, exists);
+        }
+
         let series = Series::new(user.clone(), &record.request);
         let (series, old_rank) = self.series.intern(series);
         if let Some(rank) = old_rank {
@@ -133,14 +192,29 @@ impl Room {
         }
     }
 
-    /// The record that is dropped next, and whether it is the last one of its series.
-    fn next_to_drop(&self) -> Option<(u64, bool)> {
+    /// The record that is dropped next. It is the oldest of its series.
+    fn next_to_drop(&self, rules: Rules) -> Option<u64> {
+        match rules {
+            Rules::Version5 => self.oldest_of_largest_user(),
+            Rules::Version6 => self
+                .oldest_of_deleted()
+                .or_else(|| self.oldest_of_largest_user()),
+        }
+    }
+
+    fn oldest_of_deleted(&self) -> Option<u64> {
+        let reserve = self.count() / DELETED_SHARE;
+        let of_user = self.users.oldest_of_deleted(reserve);
+        let of_namespace = self.namespaces.oldest_of_deleted(reserve);
+        of_user.into_iter().chain(of_namespace).min()
+    }
+
+    fn oldest_of_largest_user(&self) -> Option<u64> {
         let (_, user) = self.user_ranking.get_max()?;
-        let ((_, (count, _)), longest) = self
+        let (_, longest) = self
             .series_ranking
             .get_prev(&(user.clone(), HIGHEST_RANK))?;
-        let oldest = self.series.numbers(longest).next()?;
-        Some((oldest, *count == 1))
+        self.series.numbers(longest).next()
     }
 
     /// The newest record of the series to which a request belongs.
@@ -180,6 +254,20 @@ impl AuditIndex {
             &mut self.data
         };
         room.set(record, exists);
+    }
+
+    /// Notes whether a namespace is deleted. Call it whenever that changes, and for each new record.
+    pub(super) fn set_namespace_deleted(&mut self, id: &str, is_deleted: bool) {
+        for room in [&mut self.administration, &mut self.data] {
+            room.namespaces.set_deleted(id.into(), is_deleted);
+        }
+    }
+
+    /// The same for a user.
+    pub(super) fn set_user_deleted(&mut self, name: &str, is_deleted: bool) {
+        for room in [&mut self.administration, &mut self.data] {
+            room.users.set_deleted(Some(name.into()), is_deleted);
+        }
     }
 
     fn room_of(&self, record: &AuditRecord) -> &Room {
@@ -299,16 +387,23 @@ impl Edit<'_> {
 
         let room = self.state.audit.room_of(&record);
         if room.count() > record.capacity()
-            && let Some((oldest, is_last_of_series)) = room.next_to_drop()
+            && let Some(oldest) = room.next_to_drop(self.rules)
         {
-            self.drop_audit_record(oldest, is_last_of_series);
+            self.drop_audit_record(oldest);
         }
     }
 
     /// Removes a record. Its successor in the series shows that it is missing. Without one, the
     /// horizon does.
-    fn drop_audit_record(&mut self, number: u64, is_last_of_series: bool) {
-        if is_last_of_series && let Some(dropped) = self.state.audit_record(number) {
+    fn drop_audit_record(&mut self, number: u64) {
+        if let Some(dropped) = self.state.audit_record(number)
+            && self
+                .state
+                .audit
+                .room_of(&dropped)
+                .newest_like(&dropped.request)
+                == Some(number)
+        {
             let horizon = self.state.audit_horizon().unwrap_or_default();
             self.put(CommittedValue::AuditHorizon(
                 horizon.max(dropped.request.at),
@@ -380,8 +475,20 @@ mod tests {
                 let of_user = largest_share(records.values(), |request| &request.user);
                 let series =
                     largest_share(of_user, |request| (&request.operation, &request.namespace));
-                let expected = series.first().map(|oldest| (oldest.number, series.len() == 1));
-                assert_eq!(room.next_to_drop(), expected);
+                let expected = series.first().map(|oldest| oldest.number);
+                assert_eq!(room.next_to_drop(Rules::Version5), expected);
+
+                room.users.set_deleted(Some("1".into()), true);
+                room.namespaces.set_deleted("2".into(), true);
+                let oldest_beyond_reserve = |is_deleted: fn(&AuditedRequest) -> bool| {
+                    let mut own = records.values().filter(|record| is_deleted(&record.request));
+                    let is_beyond = own.clone().count() > records.len() / DELETED_SHARE;
+                    own.next().filter(|_| is_beyond).map(|oldest| oldest.number)
+                };
+                let of_user = oldest_beyond_reserve(|by| by.user.as_deref() == Some("1"));
+                let of_namespace = oldest_beyond_reserve(|by| by.namespace.as_deref() == Some("2"));
+                let of_deleted = of_user.into_iter().chain(of_namespace).min();
+                assert_eq!(room.next_to_drop(Rules::Version6), of_deleted.or(expected));
                 assert_eq!(room.count(), records.len());
             }
 
@@ -389,6 +496,7 @@ mod tests {
                 room.set(record, false);
             }
             assert!(room.users.ranks.is_empty() && room.user_ranking.is_empty());
+            assert!(room.users.deleted.is_empty() && room.namespaces.deleted_by_age.is_empty());
             assert!(room.series.ranks.is_empty() && room.series_ranking.is_empty());
         }
     }

@@ -1,137 +1,13 @@
 //! Applies changes of configs, and keeps their former versions and what was last applied to them.
 
-use std::sync::Arc;
-
 use compact_str::CompactString;
-use imbl::{OrdMap, OrdSet};
 use roster_model::{
-    AppliedConfig, AppliedOrigin, Audience, ChangedBy, CommittedKey, CommittedValue, Config,
-    ConfigError, ConfigKey, ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd,
-    WriteMode, is_apply_conflict, limits,
+    AppliedConfig, AppliedOrigin, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError,
+    ConfigKey, ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd, WriteMode,
+    is_apply_conflict, limits,
 };
 
-use crate::{namespace_counts::NamespaceCounts, state_machine::apply::Edit};
-
-/// All former versions of configs. It follows from the pairs of the state.
-#[derive(Clone, Debug, Default)]
-pub(super) struct FormerConfigs {
-    /// By the revision of the change that ended them.
-    by_revision: OrdMap<u64, FormerEntry>,
-    /// The number of versions and the bytes of each history.
-    sizes: OrdMap<HistoryId, (usize, usize)>,
-    /// The histories of each namespace by these sizes, so its longest is its last.
-    by_length: OrdSet<(CompactString, (usize, usize), HistoryId)>,
-    namespace_bytes: NamespaceCounts,
-    /// The namespaces by their bytes, so the largest is the last.
-    by_size: OrdSet<(usize, CompactString)>,
-    /// The versions that ended with a removal, by their namespace and that revision.
-    removals: OrdSet<(CompactString, u64)>,
-    removal_bytes: NamespaceCounts,
-    bytes: usize,
-}
-
-/// The former versions of a config, or those of its gray releases. These are counted apart, so that
-/// trying a gray release never removes the version to go back to.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct HistoryId {
-    key: Arc<ConfigKey>,
-    is_gray: bool,
-}
-
-impl HistoryId {
-    fn of(config: &Config) -> Self {
-        Self {
-            key: Arc::new(config.key.clone()),
-            is_gray: config.audience != Audience::All,
-        }
-    }
-}
-
-#[derive(Clone, Debug)]
-struct FormerEntry {
-    history: HistoryId,
-    bytes: usize,
-}
-
-impl FormerConfigs {
-    /// Adds a former version that counts with `bytes`. Evicts nothing.
-    pub(super) fn insert(&mut self, FormerConfig { end, config }: &FormerConfig, bytes: usize) {
-        self.remove(end.revision);
-
-        let history = HistoryId::of(config);
-        self.count(&history.key.namespace, bytes, 0);
-        self.resize(&history, |(versions, sum)| (versions + 1, sum + bytes));
-        if end.is_removal {
-            let namespace = &history.key.namespace;
-            self.removals.insert((namespace.clone(), end.revision));
-            self.removal_bytes.update(namespace, bytes, 0);
-        }
-        self.by_revision
-            .insert(end.revision, FormerEntry { history, bytes });
-    }
-
-    /// Removes the former version that ended at revision `until`.
-    pub(super) fn remove(&mut self, until: u64) {
-        if let Some(FormerEntry { history, bytes }) = self.by_revision.remove(&until) {
-            self.count(&history.key.namespace, 0, bytes);
-            self.resize(&history, |(versions, sum)| (versions - 1, sum - bytes));
-            let namespace = &history.key.namespace;
-            if self.removals.remove(&(namespace.clone(), until)).is_some() {
-                self.removal_bytes.update(namespace, 0, bytes);
-            }
-        }
-    }
-
-    /// Adjusts the size of a history, and so its place among those of its namespace.
-    fn resize(&mut self, history: &HistoryId, change: impl Fn((usize, usize)) -> (usize, usize)) {
-        let place = |size| (history.key.namespace.clone(), size, history.clone());
-        let before = self.sizes.remove(history).unwrap_or_default();
-        self.by_length.remove(&place(before));
-
-        let after @ (versions, _) = change(before);
-        if versions > 0 {
-            self.sizes.insert(history.clone(), after);
-            self.by_length.insert(place(after));
-        }
-    }
-
-    /// Adjusts the bytes of a namespace, and so its place among the others.
-    fn count(&mut self, namespace: &CompactString, added: usize, removed: usize) {
-        let before = self.namespace_bytes.get(namespace);
-        self.by_size.remove(&(before, namespace.clone()));
-
-        self.bytes = self.bytes + added - removed;
-        self.namespace_bytes.update(namespace, added, removed);
-
-        let after = self.namespace_bytes.get(namespace);
-        if after > 0 {
-            self.by_size.insert((after, namespace.clone()));
-        }
-    }
-
-    /// The history that has to lose a version, if all together are above their limit. It is in
-    /// the namespace with the most bytes.
-    ///
-    /// Removed configs may keep half of these bytes, so that a mistake can be undone. Beyond that,
-    /// the one that was removed first loses. Otherwise it is the history with the most versions, or
-    /// else the most bytes.
-    fn next_to_trim(&self) -> Option<HistoryId> {
-        if self.bytes <= limits::FORMER_CONFIG_BYTES {
-            return None;
-        }
-
-        let (bytes, largest) = self.by_size.get_max()?;
-        if self.removal_bytes.get(largest) > bytes / 2 {
-            let (_, oldest) = self.removals.get_next(&(largest.clone(), 0))?;
-            return Some(self.by_revision.get(oldest)?.history.clone());
-        }
-
-        let (.., any_history) = self.by_length.get_min()?;
-        let end = (largest.clone(), (usize::MAX, 0), any_history.clone());
-        let (.., longest) = self.by_length.get_prev(&end)?;
-        Some(longest.clone())
-    }
-}
+use crate::state_machine::{apply::Edit, history::HistoryId, rules::Rules};
 
 impl Edit<'_> {
     /// Publishes or removes a config. An error becomes a rejection.
@@ -351,8 +227,12 @@ impl Edit<'_> {
         config.serial = previous.map_or(config.revision, |previous| previous.serial);
         let previous_attributes = previous.map(|previous| &previous.attributes);
         config.attributes.inherit(previous_attributes);
+        match self.rules {
+            Rules::Version5 => {}
+            Rules::Version6 => config.attributes.inherit_description(previous_attributes),
+        }
 
-        // Unchanged content keeps its data key: an exported config comes back without the key, and
+        // Unchanged content keeps its data key: an export of Nacos comes back without the key, and
         // could not be decrypted.
         if let Some(previous) = previous
             && previous.md5 == config.md5
@@ -505,22 +385,16 @@ impl Edit<'_> {
 
     /// Drops old versions beyond the limit for one history, and beyond the total size limit.
     fn trim_history(&mut self, history: &HistoryId) {
-        let size = self.state.former.sizes.get(history);
-        if size.is_some_and(|(versions, _)| *versions > limits::FORMER_CONFIGS) {
+        if self.state.former.count(history) > limits::FORMER_CONFIGS {
             self.drop_oldest_version(history);
         }
-        while let Some(next) = self.state.former.next_to_trim() {
+        while let Some(next) = self.state.former.next_to_trim(self.rules) {
             self.drop_oldest_version(&next);
         }
     }
 
     fn drop_oldest_version(&mut self, history: &HistoryId) {
-        let by_revision = &self.state.former.by_revision;
-        let oldest = self.state.former_configs(&history.key).find(|revision| {
-            by_revision
-                .get(revision)
-                .is_some_and(|entry| entry.history == *history)
-        });
+        let oldest = self.state.former.revisions_of(history).next();
         let oldest = oldest.expect("the index has only histories with a version");
         self.remove(CommittedKey::FormerConfig(
             ConfigKey::clone(&history.key),

@@ -8,6 +8,9 @@
 //! Each value counts in bytes (`storage.rs`). A proposal brings the limits for them along, because
 //! the settings of nodes may differ too.
 //!
+//! An entry keeps its effect in all later releases, because the cluster version selects the rules
+//! (`rules.rs`).
+//!
 //! A copy shares its data, so that a snapshot can be written while the log goes on.
 
 mod acl;
@@ -15,14 +18,17 @@ mod apply;
 mod audit;
 mod configs;
 mod deduplication;
+mod history;
 mod instances;
 mod origins;
+mod rules;
 mod state;
 mod storage;
 #[cfg(test)]
 mod tests;
 
 pub use apply::ApplyResult;
+pub use history::HistoryLevel;
 pub use state::{Pair, State};
 pub use storage::StorageLevel;
 pub(crate) use storage::check_parts;

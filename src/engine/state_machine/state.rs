@@ -5,8 +5,9 @@ use std::{mem::discriminant, sync::Arc};
 use bytes::Bytes;
 use imbl::OrdMap;
 use roster_model::{
-    ClusterVersion, CommittedChange, CommittedKey, CommittedValue, Config, ConfigKey,
-    EvictedMember, FIRST_ADMIN, HostKey, Millis, NamespaceQuotas, ServiceKey, StorageError,
+    AuditedRequest, ClusterVersion, CommittedChange, CommittedKey, CommittedValue, Config,
+    ConfigKey, DEFAULT_NAMESPACE, EvictedMember, FIRST_ADMIN, HostKey, Millis, NamespaceQuotas,
+    ServiceKey, StorageError,
 };
 use roster_wire::raft::{DecodeError, decode, decode_value, encode, encode_value};
 use serde::{Deserialize, Serialize};
@@ -14,8 +15,8 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::state_machine::{
     audit::AuditIndex,
-    configs::FormerConfigs,
     deduplication::AppliedProposal,
+    history::{FormerConfigs, HistoryLevel},
     instances::{PersistentInstances, StoredInstance},
     storage::{Account, SERVICE_OVERHEAD, Usage, charge, config_charge, instance_charge},
 };
@@ -176,6 +177,11 @@ impl State {
     /// Roughly the memory of all committed values, including the former versions of configs.
     pub fn bytes(&self) -> usize {
         self.value_bytes + self.count() * ENTRY_BYTES
+    }
+
+    /// How full the history of configs is.
+    pub fn history_level(&self) -> HistoryLevel {
+        self.former.level()
     }
 
     /// Fails if publishing these different configs one after the other would exceed a limit in
@@ -377,6 +383,10 @@ impl State {
         }
         self.usage
             .update(Account::of(&key, value.is_in_reserve()), added, 0);
+        self.review_owners(&key);
+        if let CommittedValue::AuditRecord(record) = value {
+            self.review_requester(&record.request);
+        }
         self.replace_hash(old.map(|old| old.hash), Some(hash))
             .then_some((name, Some(bytes)))
     }
@@ -409,8 +419,45 @@ impl State {
 
         self.usage
             .update(Account::of(key, old.in_reserve), 0, old.charge);
+        self.review_owners(key);
         self.replace_hash(Some(old.hash), None);
         Some((name, None))
+    }
+
+    /// Tells the bounded records whether the namespace or the user of a changed value is deleted.
+    fn review_owners(&mut self, key: &CommittedKey) {
+        if let Some(namespace) = key.namespace() {
+            self.review_namespace(namespace);
+        }
+        if let CommittedKey::User(name) = key {
+            self.review_user(name);
+        }
+    }
+
+    /// The same for the user and the namespace of a new audit record.
+    fn review_requester(&mut self, request: &AuditedRequest) {
+        if let Some(namespace) = &request.namespace {
+            self.review_namespace(namespace);
+        }
+        if let Some(name) = &request.user {
+            self.review_user(name);
+        }
+    }
+
+    /// Clients may use a namespace that nobody has created, so one counts as deleted only if it has
+    /// neither a record nor any other data.
+    fn review_namespace(&mut self, id: &str) {
+        let is_deleted = id != DEFAULT_NAMESPACE && !self.usage.has_data_of(id);
+        self.former.set_deleted(id, is_deleted);
+        self.audit.set_namespace_deleted(id, is_deleted);
+    }
+
+    /// External identities and anonymous callers never have a record. Only their names have a
+    /// colon.
+    fn review_user(&mut self, name: &str) {
+        let key = CommittedKey::User(name.into());
+        let is_deleted = !name.contains(':') && !self.values.contains_key(&key);
+        self.audit.set_user_deleted(name, is_deleted);
     }
 
     /// Takes the value that `key` had, as `bytes`, out of the index if it is an audit record.

@@ -335,6 +335,13 @@ impl Usage {
         }
     }
 
+    /// Whether any value is charged to a namespace, or to its reserves.
+    pub(super) fn has_data_of(&self, namespace: &str) -> bool {
+        [&self.data, &self.repairs, &self.rollbacks]
+            .iter()
+            .any(|pool| pool.by_namespace.get(namespace) > 0)
+    }
+
     /// Fails if an account is above its limit.
     pub(super) fn check(
         &self,

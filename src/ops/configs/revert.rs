@@ -378,10 +378,7 @@ fn plan_revert(
 
 /// The version to publish so that a config is as in its `former` version again.
 pub fn restored_version(mut former: Config, by: ChangedBy) -> Config {
-    // Publishing keeps the current application and tags where they are `None`. If the old revision
-    // had none, empty values are needed to clear them.
-    former.attributes.app.get_or_insert_default();
-    former.attributes.tags.get_or_insert_default();
+    former.attributes.make_explicit();
     former.changed = by;
     former
 }

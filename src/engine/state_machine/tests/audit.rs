@@ -2,9 +2,9 @@
 
 use compact_str::{CompactString, format_compact};
 use roster_model::{
-    AccessOperation, Audience, AuditRecord, AuditedRequest, ChangedBy, Command, CommittedKey,
-    CommittedValue, Config, ConfigAttributes, ConfigKey, ConfigOperation, Outcome, Precondition,
-    Proposal, ProposalId, StorageLimits, User, limits,
+    AccessOperation, Audience, AuditRecord, AuditedRequest, ChangedBy, ClusterVersion, Command,
+    CommittedKey, CommittedValue, Config, ConfigAttributes, ConfigKey, ConfigOperation, Outcome,
+    Precondition, Proposal, ProposalId, StorageLimits, User, limits,
 };
 use roster_wire::raft::{encode, encode_value};
 
@@ -260,4 +260,51 @@ fn records_alone_are_no_user_data() {
 
     assert_eq!(state.audit_records().count(), 1);
     assert!(!state.has_user_data());
+}
+
+#[test]
+fn deleted_users_and_namespaces_lose_their_oldest_records_first() {
+    const HALF: usize = limits::DATA_AUDIT_RECORDS / 2;
+    for (version, kept) in [(5, HALF), (6, HALF + 11)] {
+        let mut state = State::default();
+        accept(
+            &mut state,
+            Proposal::RaiseVersion(ClusterVersion(version)).into(),
+        );
+        for name in ["ann", "ci", "former"] {
+            accept(&mut state, create_user("nacos", name));
+        }
+        flood(&mut state, "ann", HALF + 1, |_| "public".into());
+        flood(&mut state, "former", HALF / 2, |_| "public".into());
+        flood(&mut state, "ci", HALF / 2 - 1, |index| {
+            format_compact!("preview-{index}")
+        });
+        let delete = AccessOperation::DeleteUser("former".into());
+        accept(&mut state, Proposal::Access(delete).into());
+
+        for number in 0..10 {
+            accept(&mut state, publish("ann", config("", &number.to_string())));
+        }
+        accept(&mut state, publish("ci", config("", "last")));
+        let of_ann = count(&state, |request| request.user.as_deref() == Some("ann"));
+        assert_eq!(of_ann, kept, "cluster version {version}");
+    }
+}
+
+#[test]
+fn the_last_records_of_a_deleted_user_stay_in_a_full_room() {
+    let mut state = State::default();
+    accept(
+        &mut state,
+        Proposal::RaiseVersion(ClusterVersion::NEWEST).into(),
+    );
+    accept(&mut state, create_user("nacos", "ann"));
+    flood(&mut state, "former", 100, |_| "public".into());
+    flood(&mut state, "ann", limits::DATA_AUDIT_RECORDS - 100, |_| {
+        "public".into()
+    });
+
+    accept(&mut state, publish("ann", config("", "new")));
+    let of_former = count(&state, |request| request.user.as_deref() == Some("former"));
+    assert_eq!(of_former, 100);
 }

@@ -1,9 +1,9 @@
 //! Changes of configs, and which former versions are kept.
 
 use roster_model::{
-    Audience, ChangedBy, CommittedKey, Config, ConfigAttributes, ConfigError, ConfigKey,
-    ConfigOperation, NamespaceOperation, Outcome, Precondition, Proposal, ProposalId, WriteMode,
-    limits, md5_of,
+    Audience, ChangedBy, ClusterVersion, CommittedKey, Config, ConfigAttributes, ConfigError,
+    ConfigKey, ConfigOperation, Namespace, NamespaceOperation, Outcome, Precondition, Proposal,
+    ProposalId, WriteMode, limits, md5_of,
 };
 
 use crate::{
@@ -33,8 +33,14 @@ fn config(id: &str, content: &str) -> Config {
 
 impl Scene {
     fn new() -> Self {
+        Self::at(ClusterVersion::NEWEST)
+    }
+
+    fn at(version: ClusterVersion) -> Self {
+        let mut machine = StandaloneMachine::default();
+        machine.propose(Proposal::RaiseVersion(version));
         Self {
-            machine: StandaloneMachine::default(),
+            machine,
             configs: Configs::new(NodeSettings::DEFAULT.max_config_bytes),
         }
     }
@@ -320,6 +326,142 @@ fn configs_that_are_removed_by_mistake_stay_in_a_full_history() {
 
     for id in mistakes {
         assert_eq!(scene.versions(id), ["needed bob"]);
+    }
+}
+
+/// Publishes a version that counts with about `kibibytes` in the history.
+fn publish_at(scene: &mut Scene, key: &ConfigKey, content: &str, kibibytes: usize) {
+    let mut config = config("a", content);
+    config.key = key.clone();
+    config.attributes.schema = Some("x".repeat(kibibytes << 9).into());
+    assert_eq!(scene.publish(config), Outcome::Done);
+}
+
+fn keys_in(namespace: &str, count: usize) -> Vec<ConfigKey> {
+    let key = |id: usize| ConfigKey::new(namespace, "", &id.to_string()).expect("legal");
+    (0..count).map(key).collect()
+}
+
+fn former_versions(scene: &Scene, namespace: &str) -> usize {
+    scene.configs.former_in(namespace).count()
+}
+
+/// Gives `prod` 40 former versions. Then 100 preview namespaces come and go, each with a smaller
+/// history.
+fn after_previews(version: ClusterVersion, deletes_namespaces: bool) -> Scene {
+    let mut scene = Scene::at(version);
+    for content in ["one", "two", "three"] {
+        for key in keys_in("prod", 20) {
+            publish_at(&mut scene, &key, content, 250);
+        }
+    }
+
+    for id in (0..100).map(|number| format!("preview-{number}")) {
+        let namespace = Namespace {
+            id: id.as_str().into(),
+            name: id.as_str().into(),
+            description: None,
+        };
+        let create = NamespaceOperation::Create(namespace);
+        scene.machine.propose(Proposal::Namespace(create));
+        for key in keys_in(&id, 4) {
+            publish_at(&mut scene, &key, "preview", 250);
+            scene.change(ConfigOperation::remove(key, "", by("ci")));
+        }
+        if deletes_namespaces {
+            let delete = NamespaceOperation::Delete(id.into());
+            scene.machine.propose(Proposal::Namespace(delete));
+        }
+    }
+    scene
+}
+
+#[test]
+fn deleted_namespaces_lose_their_history_first_in_the_order_of_their_deletion() {
+    let scene = after_previews(ClusterVersion::NEWEST, true);
+    let kept = ["prod", "preview-0", "preview-99"].map(|id| former_versions(&scene, id));
+    assert_eq!(kept, [40, 0, 4]);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn slow_the_previous_version_of_a_config_outlasts_the_histories_of_smaller_namespaces() {
+    let scene = after_previews(ClusterVersion::NEWEST, false);
+    for key in keys_in("prod", 20) {
+        assert_eq!(scene.configs.versions(&key)[1].0.content.text(), "two");
+    }
+}
+
+/// Nodes of 1.0.0-rc.3 apply the same entries until `finish-upgrade`.
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn slow_before_cluster_version_6_the_largest_namespace_loses_first() {
+    let scene = after_previews(ClusterVersion(5), true);
+    assert_eq!(former_versions(&scene, "prod"), 3);
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn slow_a_history_that_is_full_of_previous_versions_keeps_a_removed_config_and_small_namespaces() {
+    let mut scene = Scene::new();
+    for content in ["one", "two"] {
+        publish_sized(&mut scene, "small", content, 1);
+    }
+    for key in keys_in("greedy", 20) {
+        for content in ["one", "two"] {
+            publish_at(&mut scene, &key, content, 4 << 10);
+        }
+    }
+    // Nobody has created the second namespace, so it looks deleted without its config.
+    for key in [keys_in("public", 1), keys_in("undeclared", 1)].concat() {
+        publish_at(&mut scene, &key, "needed", 3 << 10);
+        scene.change(ConfigOperation::remove(key, "", by("bob")));
+    }
+
+    assert_eq!(scene.versions("0"), ["needed bob"]);
+    assert_eq!(former_versions(&scene, "undeclared"), 1);
+    assert_eq!(scene.versions("small"), ["two -", "one ann"]);
+    let level = scene.machine.state.history_level();
+    assert!(level.previous_bytes > level.previous_limit, "{level:?}");
+    assert_eq!(level.largest.as_deref(), Some("greedy"));
+}
+
+#[test]
+#[ignore = "slow; the gate runs it"]
+fn slow_a_full_history_drops_the_same_versions_in_whatever_order_it_was_loaded() {
+    let mut original = after_previews(ClusterVersion::NEWEST, true).machine.state;
+    let mut loaded = State::default();
+    for (key, value) in Vec::from_iter(original.pairs()).into_iter().rev() {
+        loaded.restore(&key, Some(&value)).expect("readable");
+    }
+
+    // This uses up the deleted namespaces, the older versions, and some previous ones.
+    for number in 0..70 {
+        let mut large = config(&(number % 35).to_string(), &number.to_string());
+        large.attributes.schema = Some("x".repeat(1 << 20).into());
+        for state in [&mut original, &mut loaded] {
+            let publish = Proposal::Config(ConfigOperation::publish(large.clone()));
+            state.apply_without_id(publish.into());
+        }
+        assert_eq!(original.hash(), loaded.hash());
+    }
+}
+
+#[test]
+fn a_publish_keeps_the_description_from_cluster_version_6_on() {
+    for (version, kept) in [(5, None), (6, Some("rates"))] {
+        let mut scene = Scene::at(ClusterVersion(version));
+        let mut publish = |content, description: Option<&str>| {
+            let mut config = config("a", content);
+            config.attributes.description = description.map(Into::into);
+            scene.publish(config);
+            let stored = scene.configs.get(&key("a"), "").expect("exists");
+            stored.attributes.description.clone()
+        };
+
+        publish("one", Some("rates"));
+        assert_eq!(publish("two", None).as_deref(), kept);
+        assert_eq!(publish("three", Some("")).as_deref(), Some(""));
     }
 }
 
