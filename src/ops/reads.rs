@@ -39,6 +39,13 @@ pub(super) fn tracked_views(runtime: &Runtime) -> &Views {
     runtime.reader().views()
 }
 
+/// Tells the tracker of losses which namespaces were created. A node that may lack committed data
+/// says that of all.
+pub(super) fn tracked_namespaces(runtime: &Runtime) -> impl Fn(&str) -> bool {
+    let created = runtime.reader().namespaces().ok();
+    move |id| created.as_ref().is_none_or(|all| all.contains_key(id))
+}
+
 /// The reads of the MCP and A2A registries, which check the permission for each config and service
 /// that they use.
 impl AiOps<'_> {

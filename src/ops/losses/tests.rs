@@ -7,7 +7,7 @@ use roster_model::{
     Published, Tick,
 };
 
-use super::*;
+use super::{tracker::CAPACITY, *};
 
 const KILLED: Cause = Cause::Closed(CloseReason::TransportBroke);
 const DISABLED: (bool, f64) = (false, 1.0);
@@ -164,11 +164,21 @@ impl Fleet {
     /// Lets time pass. Returns how many instances each service with a loss has lost, and how many
     /// are left.
     fn wait(&mut self, millis: Millis) -> Vec<(usize, usize)> {
-        self.tracker
-            .judge(self.now, Tick(self.now), DAY, self.registry.views());
+        self.tracker.judge(
+            self.now,
+            Tick(self.now),
+            DAY,
+            self.registry.views(),
+            &|id| id == "prod",
+        );
         self.now += millis;
-        self.tracker
-            .judge(self.now, Tick(self.now), DAY, self.registry.views());
+        self.tracker.judge(
+            self.now,
+            Tick(self.now),
+            DAY,
+            self.registry.views(),
+            &|id| id == "prod",
+        );
         self.tracker
             .current(self.registry.views())
             .map(|loss| (loss.lost, loss.left))
@@ -447,6 +457,35 @@ fn slow_a_flood_of_harmless_departures_is_bounded_and_displaces_no_loss() {
         }
     }
     assert_eq!(fleet.wait(0), [(1, 0)]);
+}
+
+#[test]
+fn the_losses_of_deleted_namespaces_are_evicted_first() {
+    let mut fleet = Fleet::of(&[], &[]);
+    let previews = (0..CAPACITY / 2).map(|number| (format!("preview-{number}"), 0));
+    let prod = (0..CAPACITY / 4).map(|number| ("prod".to_owned(), number));
+    for (namespace, number) in prod.chain(previews) {
+        let service = ServiceKey::new(&namespace, "", &number.to_string()).expect("legal");
+        fleet.tracker.note(&Event {
+            at: HybridTime::at(fleet.now),
+            ahead: 0,
+            service: Some(Arc::new(service)),
+            address: Some(address(&instance(1))),
+            kind: EventKind::Ended {
+                client: "client".into(),
+                published: HybridTime::default(),
+                cause: KILLED,
+                zone: "".into(),
+                app: "".into(),
+                healthy: true,
+            },
+        });
+    }
+
+    assert!(fleet.wait(0).len() < CAPACITY / 2, "some are evicted");
+    let losses = fleet.tracker.losses();
+    let of_prod = losses.filter(|loss| loss.service.namespace == "prod");
+    assert_eq!(of_prod.count(), CAPACITY / 4);
 }
 
 #[test]

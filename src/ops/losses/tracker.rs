@@ -19,8 +19,8 @@ use std::{
 use compact_str::CompactString;
 use roster_engine::registry::{ServiceView, Views};
 use roster_model::{
-    Address, Cause, ClientId, CloseReason, Event, EventKind, HostKey, HybridTime, Instance, Millis,
-    ServiceKey, Tick, is_scratch_namespace,
+    Address, Cause, ClientId, CloseReason, DEFAULT_NAMESPACE, Event, EventKind, HostKey,
+    HybridTime, Instance, Millis, ServiceKey, Tick, is_scratch_namespace,
 };
 
 /// How long an instance that departed unexpectedly counts as missing.
@@ -33,7 +33,7 @@ const COHORT: Millis = 3_000;
 /// Instances that depart within this time may have one cause.
 const COMMON_CAUSE_MILLIS: Millis = 10_000;
 /// Limit for the tracked services and departures together, to bound memory.
-const CAPACITY: usize = 10_000;
+pub(super) const CAPACITY: usize = 10_000;
 /// The most departures of one service.
 const MAX_PER_SERVICE: usize = CAPACITY / 2;
 /// An eviction leaves room, so that the next events do not cause another one.
@@ -241,6 +241,7 @@ impl LossImportance {
 /// The sort key of an eviction: the lowest stays longest. The fields are compared in their order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct EvictionRank {
+    is_of_deleted_namespace: bool,
     importance: LossImportance,
     /// The place of the service among the equally important ones of its namespace. So the
     /// namespaces take turns, and one cannot displace the others.
@@ -694,8 +695,16 @@ impl LossTracker {
 
     /// Recomputes the losses of the services with new events. From time to time it also forgets
     /// expired departures and whatever is older than `retention`, and enforces [`CAPACITY`].
-    /// `tick` is the same moment as `now`, by the monotonic clock.
-    pub(crate) fn judge(&mut self, now: Millis, tick: Tick, retention: Millis, views: &Views) {
+    /// `tick` is the same moment as `now`, by the monotonic clock. `is_created` says whether a
+    /// namespace has a record.
+    pub(crate) fn judge(
+        &mut self,
+        now: Millis,
+        tick: Tick,
+        retention: Millis,
+        views: &Views,
+        is_created: &dyn Fn(&str) -> bool,
+    ) {
         self.now = now;
         for key in take(&mut self.changed) {
             if let Some(tracked) = self.services.get_mut(&key) {
@@ -714,7 +723,7 @@ impl LossTracker {
         }
         if now >= self.expired_at + COMMON_CAUSE_MILLIS || self.size > CAPACITY {
             self.expire(retention);
-            self.evict(views);
+            self.evict(views, is_created);
         }
     }
 
@@ -736,7 +745,7 @@ impl LossTracker {
     }
 
     /// Shrinks the tracker to three quarters of [`CAPACITY`].
-    fn evict(&mut self, views: &Views) {
+    fn evict(&mut self, views: &Views, is_created: &dyn Fn(&str) -> bool) {
         if self.vanished.len() > CAPACITY {
             let mut newest = Vec::from_iter(take(&mut self.vanished));
             newest.sort_by_key(|(_, at)| Reverse(*at));
@@ -744,12 +753,12 @@ impl LossTracker {
             self.vanished.extend(newest);
         }
         if self.size > CAPACITY * 3 / 4 {
-            self.evict_services(views);
+            self.evict_services(views, is_created);
         }
     }
 
     /// Drops the details of large losses, and then the least important services.
-    fn evict_services(&mut self, views: &Views) {
+    fn evict_services(&mut self, views: &Views, is_created: &dyn Fn(&str) -> bool) {
         // Half of the capacity is for departures, in equal shares.
         let departures_per_service = (CAPACITY / 2 / self.services.len()).max(1);
         let mut services = Vec::from_iter(take(&mut self.services));
@@ -759,7 +768,7 @@ impl LossTracker {
 
         // Put back as many as fit.
         self.size = 0;
-        for (_, key, tracked) in self.rank_for_eviction(services, views) {
+        for (_, key, tracked) in self.rank_for_eviction(services, views, is_created) {
             if self.size + tracked.size() <= SIZE_AFTER_EVICTION {
                 self.size += tracked.size();
                 self.services.insert(key, tracked);
@@ -772,10 +781,16 @@ impl LossTracker {
         &self,
         mut services: Vec<(Arc<ServiceKey>, TrackedService)>,
         views: &Views,
+        is_created: &dyn Fn(&str) -> bool,
     ) -> Vec<(EvictionRank, Arc<ServiceKey>, TrackedService)> {
         // Within a namespace, the service with the newest departure gets the first rank.
         services.sort_unstable_by_key(|(_, tracked)| Reverse(tracked.last_departure));
 
+        // Clients may use a namespace that nobody has created, so its services count too.
+        let is_deleted = |id: &str| {
+            id != DEFAULT_NAMESPACE && !is_created(id) && views.services(Some(id)).next().is_none()
+        };
+        let mut deleted = HashMap::new();
         let mut ranks = HashMap::<_, usize>::new();
         let mut ranked = Vec::new();
         for (key, tracked) in services {
@@ -783,12 +798,16 @@ impl LossTracker {
                 Some(loss) => LossImportance::of(&loss, views),
                 None => LossImportance::NoLoss,
             };
-            let rank = ranks
-                .entry((importance, key.namespace.clone()))
-                .or_default();
+            // The deleted namespaces share one turn, so that they do not add up.
+            let is_of_deleted_namespace = *deleted
+                .entry(key.namespace.clone())
+                .or_insert_with(|| is_deleted(&key.namespace));
+            let owner = (!is_of_deleted_namespace).then(|| key.namespace.clone());
+            let rank = ranks.entry((importance, owner)).or_default();
             *rank += 1;
 
             let rank = EvictionRank {
+                is_of_deleted_namespace,
                 importance,
                 rank: *rank,
             };

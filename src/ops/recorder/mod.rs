@@ -30,7 +30,7 @@ use crate::{
     OpsError,
     blocking::run_blocking,
     losses::{LossTracker, MISSING_MILLIS},
-    reads::tracked_views,
+    reads::{tracked_namespaces, tracked_views},
     recorder::{
         record::EventBlock,
         segments::{SegmentSnapshot, Segments},
@@ -228,6 +228,7 @@ impl FlightRecorder {
             self.runtime.clock().tick(),
             self.retention,
             tracked_views(&self.runtime),
+            &tracked_namespaces(&self.runtime),
         );
     }
 

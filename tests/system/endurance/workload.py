@@ -21,9 +21,6 @@ from harness.waiting import in_background
 # than real time. The timers of the nodes do not.
 SPEED = 3
 TENANTS = 20  # at a time. They take turns to start one application per second
-# Several bounded stores keep a fair share for each namespace or user. With ever new names they
-# would need days to level off, so the names of tenants return.
-TENANT_NAMES = 100
 APPLICATIONS = 20  # of a tenant, one after the other
 LIFETIME = 6  # seconds for which an application runs
 CONFIGS = 4  # of an application
@@ -112,7 +109,7 @@ class Tenant:
     """A namespace, a user and a role, all with one name."""
 
     def __init__(self, workload, number):
-        name_number = next(workload.tenant_numbers) % TENANT_NAMES
+        name_number = next(workload.tenant_numbers)
         self.name = name = f"tenant-with-a-long-name-{name_number:07}"
         self.node = workload.nodes[number % len(workload.nodes)]
         # The first tenants end early, so that their successors do not all start together.
