@@ -33,6 +33,7 @@ pub(crate) enum Limit {
     PendingWrites,
     Instances,
     Configs,
+    PreviousVersions,
     Storage,
     NamespaceStorage,
     RepairReserve,
@@ -74,6 +75,7 @@ impl Limit {
             | Self::Watches
             | Self::FuzzyPatterns
             | Self::PendingWrites
+            | Self::PreviousVersions
             | Self::Namespaces
             | Self::Users
             | Self::RoleAssignments
@@ -181,11 +183,16 @@ impl Ops {
             ));
         }
 
+        let state = self.group.state().unwrap_or_default();
+        let history = state.history_level();
+        all.extend(history.largest.map(|largest| {
+            let holder = Holder::Namespace(largest.into());
+            let (used, limit) = (history.previous_bytes, history.previous_limit);
+            usage(Limit::PreviousVersions, holder, used, limit)
+        }));
+
         let rules = self.authorizer.rules();
-        let namespaces = self
-            .group
-            .state()
-            .map_or(0, |state| state.count_namespaces());
+        let namespaces = state.count_namespaces();
         let origins = self.count_origins();
         let nodes = 1 + runtime.cluster().peers.len();
         let access = limits::ACCESS_ENTRIES;
@@ -276,10 +283,13 @@ impl Ops {
         all
     }
 
-    /// Renders the usage of each limit in the text format of Prometheus. It names no holder.
+    /// Renders the usage of each limit and of the config history in the text format of Prometheus.
+    /// It names no holder.
     pub(crate) fn render_limit_usage(&self) -> String {
         let mut all = self.limit_usage();
+        let mut history = GaugeText::new(names::CONFIG_HISTORY_BYTES);
         if let (Ok(state), Ok(configs)) = (self.group.state(), self.all_configs()) {
+            history.sample(&[], state.history_level().bytes);
             all.extend(state.storage_levels(configs.quotas()).map(storage_usage));
         }
 
@@ -289,6 +299,6 @@ impl Ops {
             let highest = levels.map(|(_, level)| ratio(level)).fold(0.0, f64::max);
             gauge.sample_ratio(&[("limit", limit.into())], highest);
         }
-        gauge.into_text()
+        gauge.into_text() + &history.into_text()
     }
 }

@@ -279,6 +279,7 @@ impl PlanWarning {
         "clients-unknown",
         "unreadable",
         "revert-incomplete",
+        "not-revertible",
     ];
 }
 

@@ -31,6 +31,7 @@ mod encryption;
 mod evacuation;
 mod explain;
 mod figures;
+mod full_history;
 mod full_restart;
 mod health;
 mod identity;

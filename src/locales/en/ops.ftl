@@ -17,6 +17,7 @@ revert-changed-since = { $author } has changed it since
 revert-change-dropped = the history no longer has this change
 revert-incomplete = The revert may be incomplete. The audit log no longer has all changes of the request, or its changeset id is not unique.
 revert-history-trimmed = the history no longer has its previous version
+plan-not-revertible = This cannot be fully reverted. The config history is full, and would drop the current version of { $config } (affected configs: { $configs }). Export the namespace first.
 plan-closes-connections = This closes { $connections } with { $instances } ({ $names }).
 plan-one-connection = 1 connection
 plan-connections = { $count } connections

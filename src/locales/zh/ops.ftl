@@ -17,6 +17,7 @@ revert-changed-since = { $author } 之后又修改了它
 revert-change-dropped = 历史中已没有这次修改
 revert-incomplete = 回滚可能不完整。审计日志中已没有该请求的全部修改，或者它的 changeset ID 不唯一。
 revert-history-trimmed = 历史中已没有它的上一个版本
+plan-not-revertible = 此变更无法完整回滚。配置历史已满，将丢弃 { $config } 的当前版本（受影响的配置数：{ $configs }）。请先导出该命名空间。
 plan-closes-connections = 这将断开 { $connections }，并移除其 { $instances }（{ $names }）。
 plan-one-connection = 1 个连接
 plan-connections = { $count } 个连接

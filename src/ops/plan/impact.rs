@@ -168,6 +168,12 @@ impl Ops {
                 let after = AvailableInstances::of(&planner.run.service(key));
                 assessment.add_service(key, before, &after).await?;
             }
+            let unrevertible = planner.unrevertible();
+            if let Some(config) = unrevertible.first() {
+                let configs = unrevertible.len();
+                let message = phrase!(language, "plan-not-revertible", configs, config);
+                assessment.warn("not-revertible", message);
+            }
             if planner.has_incomplete_revert {
                 assessment.warn("revert-incomplete", phrase!(language, "revert-incomplete"));
             }

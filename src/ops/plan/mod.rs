@@ -112,6 +112,8 @@ pub struct Planner {
     access_keys: BTreeSet<CommittedKey>,
     /// The configs and gray releases that were written so far.
     written: BTreeSet<(ConfigKey, CompactString)>,
+    /// The configs that were replaced or removed, each with the revision that a revert needs.
+    superseded: Vec<(ConfigKey, u64)>,
     has_incomplete_revert: bool,
     diff_bytes_left: usize,
     diff_lines_left: usize,
@@ -143,6 +145,7 @@ impl Ops {
             contents: ContentChanges::default(),
             access_keys: BTreeSet::new(),
             written: BTreeSet::new(),
+            superseded: Vec::new(),
             has_incomplete_revert: false,
             diff_bytes_left: DIFF_BYTES,
             diff_lines_left: DIFF_LINES,
@@ -267,6 +270,16 @@ impl Planner {
         }
     }
 
+    /// The configs whose current version the history would not keep until the end of the plan.
+    fn unrevertible(&self) -> Vec<&ConfigKey> {
+        let is_dropped = |(key, revision): &&(ConfigKey, u64)| {
+            let versions = self.run.configs().versions(key);
+            versions.iter().all(|(kept, _)| kept.revision != *revision)
+        };
+        let dropped = self.superseded.iter().filter(is_dropped);
+        dropped.map(|(key, _)| key).collect()
+    }
+
     fn may_see_all(&self, change: &Change) -> bool {
         let proposed = change.proposals.iter().map(Proposal::target);
         let written = change.ephemeral.iter().map(|write| write.service.target());
@@ -383,6 +396,8 @@ impl Planner {
         if gray.is_empty() {
             step.plan.undo_steps.extend(undo_of_config(before, after));
             step.configs.push((content.position.1, key.clone()));
+            self.superseded
+                .extend(before.map(|before| (key.clone(), before.revision)));
         }
 
         if self.diff_bytes_left == 0 {

@@ -95,8 +95,10 @@ metrics! {
     /// more than its share of max_inflight_bytes.
     pub SHED_CONNECTIONS: Counter "roster_shed_connections_total" [];
     /// How much of a limit is in use, for the user, address or namespace that is closest to it. At
-    /// 1 it rejects new work.
+    /// 1 it rejects new work, or for `previous-versions` drops them.
     pub LIMIT_USAGE: Gauge "roster_limit_usage_ratio" ["limit"];
+    /// Bytes of the former versions of configs. At 64 MiB, old versions are dropped.
+    pub CONFIG_HISTORY_BYTES: Gauge "roster_config_history_bytes" [];
     /// When a TLS certificate of this node expires, in seconds since 1970. The listener is that for
     /// `clients` or that for `nodes`.
     pub CERTIFICATE_EXPIRATION: Gauge "roster_certificate_expiration_timestamp_seconds"
