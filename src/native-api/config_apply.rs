@@ -67,6 +67,7 @@ pub(crate) async fn apply(
             format: declared.format,
             description: declared.description,
             app: declared.app,
+            tags: declared.tags,
             skip_check: request.skip_check,
             message: request.message.clone(),
             ..PublishRequest::default()

@@ -470,6 +470,9 @@ pub struct DeclaredConfig {
     /// Its application.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub app: Option<CompactString>,
+    /// Its tags.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub tags: Option<Vec<CompactString>>,
     /// The MD5 that the current content must have. Empty: the config must not exist.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub expected_md5: Option<CompactString>,
@@ -667,7 +670,7 @@ impl DiffLine {
     }
 }
 
-/// Copies a config, without its tags and gray releases.
+/// Copies a config with all its attributes, but without its gray releases.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct CloneRequest {

@@ -17,6 +17,7 @@ mod configs;
 mod connection;
 mod console;
 mod context;
+mod copies;
 mod cors;
 mod dns;
 mod drain;

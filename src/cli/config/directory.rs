@@ -26,7 +26,7 @@ use roster_model::{
     md5_of,
 };
 use roster_ops::configs::{
-    archive::{self, ArchiveError, IndexFormat},
+    archive::{self, ATTRIBUTES_FILE, ArchiveError, FullAttributes, IndexFormat},
     compare::compare,
     syntax,
 };
@@ -321,13 +321,40 @@ impl FileChange {
                 format: self.attributes.format.name().into(),
                 description: self.attributes.description.clone(),
                 app: self.attributes.app.clone(),
+                tags: (self.attributes.tags.is_some())
+                    .then(|| self.attributes.each_tag().map(Into::into).collect()),
                 expected_md5,
             }),
         }
     }
 
-    /// Rejects a file that is blank or too large, that would replace an encrypted config, or that
-    /// has invalid syntax unless `skip_syntax`. A removal always passes.
+    /// The attributes from an export that the request of an apply has no field for.
+    fn uncarried_attributes(&self) -> Vec<&'static str> {
+        let ConfigAttributes {
+            format: _,
+            description: _,
+            app: _,
+            tags: _,
+            data_key,
+            usage,
+            effect,
+            schema,
+        } = &self.attributes;
+        let others = [
+            ("encryptedDataKey", data_key),
+            ("use", usage),
+            ("effect", effect),
+            ("schema", schema),
+        ];
+        others
+            .into_iter()
+            .filter(|(_, value)| value.as_ref().is_some_and(|text| !text.is_empty()))
+            .map(|(name, _)| name)
+            .collect()
+    }
+
+    /// Rejects a file that is blank or too large, that would replace an encrypted config or lose an
+    /// attribute, or that has invalid syntax unless `skip_syntax`. A removal always passes.
     fn check(&self, skip_syntax: bool) -> anyhow::Result<()> {
         let Some(content) = &self.content else {
             return Ok(());
@@ -336,6 +363,13 @@ impl FileChange {
             !self.is_encrypted,
             "its clients encrypt it; publish it with a client that has their plug-in"
         );
+        let uncarried = self.uncarried_attributes();
+        ensure!(
+            uncarried.is_empty(),
+            "apply cannot set its {}; create it with `roster config import`",
+            uncarried.join(", ")
+        );
+
         let sizes = 1..=roster_model::limits::CONFIG_BYTES;
         ensure!(
             sizes.contains(&content.len()),
@@ -403,6 +437,7 @@ fn report_ignored(name: &str, path: &Path) {
         NAMESPACE_FILE,
         STATE_DIRECTORY,
         IndexFormat::Yaml.file_name(),
+        ATTRIBUTES_FILE,
     ];
     if !name.starts_with(".git") && !own_files.contains(&name) {
         let path = path.display().to_string();
@@ -564,11 +599,21 @@ impl ConfigDirectory {
             return Ok(BTreeMap::new());
         };
 
-        archive::read_index(&text).map_err(|error| match error {
+        let mut index = archive::read_index(&text).map_err(|error| match error {
             // Its own message speaks of a zip.
             ArchiveError::Index(why) => anyhow!("{} is invalid: {why}", file.display()),
             error => error.into(),
-        })
+        })?;
+
+        let file = self.dir.join(ATTRIBUTES_FILE);
+        if let Some(text) = read_optional(&file)? {
+            let full = FullAttributes::parse(&text)
+                .with_context(|| format!("{} is invalid", file.display()))?;
+            for (name, indexed) in &mut index {
+                full.complete(name, indexed);
+            }
+        }
+        Ok(index)
     }
 
     /// Asks the cluster what was last applied to each config in the namespace.

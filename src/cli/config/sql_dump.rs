@@ -1,8 +1,8 @@
-//! Reads the tables `config_info` and `tenant_info` from a dump of the database of Nacos, which is
+//! Reads the configs, their tags and the namespaces from a dump of the database of Nacos, which is
 //! MySQL or PostgreSQL.
 //!
 //! `lexer.rs` splits the dump into tokens, so it deals with quotes and comments. Only the
-//! statements for these two tables are read further. The others may have any syntax, and tools
+//! statements for these three tables are read further. The others may have any syntax, and tools
 //! write much that no parser knows.
 
 mod dialect;
@@ -29,20 +29,17 @@ use super::archive::{self, ImportContent};
 
 const CONFIGS: &str = "config_info";
 const NAMESPACES: &str = "tenant_info";
-/// The tables with gray releases and with the tags of configs. They are not imported, and the
-/// report says so.
-const IGNORED_TABLES: [&str; 4] = [
-    "config_info_beta",
-    "config_info_tag",
-    "config_info_gray",
-    "config_tags_relation",
-];
+const TAGS: &str = "config_tags_relation";
+const TABLES: [&str; 3] = [CONFIGS, NAMESPACES, TAGS];
+/// The tables with gray releases. They are not imported, and the report says so.
+const IGNORED_TABLES: [&str; 3] = ["config_info_beta", "config_info_tag", "config_info_gray"];
 /// The columns for a dump that names none. Old versions lack the last one.
 const CONFIG_COLUMNS: &str = "id data_id group_id content md5 gmt_create gmt_modified src_user \
                               src_ip app_name tenant_id c_desc c_use effect type c_schema \
                               encrypted_data_key";
 const NAMESPACE_COLUMNS: &str =
     "id kp tenant_id tenant_name tenant_desc create_source gmt_create gmt_modified";
+const TAG_COLUMNS: &str = "id tag_name tag_type data_id group_id tenant_id nid";
 /// The words that can stand between the first word of a statement and its table.
 const MODIFIERS: [&str; 10] = [
     "low_priority",
@@ -142,6 +139,7 @@ struct DumpTables {
     /// The columns of each table that the dump has created.
     columns: BTreeMap<String, Vec<String>>,
     configs: BTreeMap<(ConfigKey, TenantForm), Config>,
+    tags: BTreeMap<(ConfigKey, TenantForm), Vec<String>>,
     namespaces: BTreeMap<String, Namespace>,
     ignored: Vec<String>,
     /// A warning for each row whose content does not have the MD5 that the row states.
@@ -197,6 +195,7 @@ fn read_as(dialect: SqlDialect, text: &str, default_namespace: &str) -> Result<D
     }
 
     check_not_truncated(&tokens)?;
+    tables.attach_tags()?;
     Ok(tables)
 }
 
@@ -249,8 +248,8 @@ fn decode(bytes: &[u8]) -> Result<&str> {
             .split(|byte| *byte == b'\n')
             .count();
         anyhow!(
-            "line {line}: this is not valid UTF-8; dump only {CONFIGS} and {NAMESPACES}, in \
-             utf8mb4 (MySQL) or UTF8 (PostgreSQL)"
+            "line {line}: this is not valid UTF-8; dump only {CONFIGS}, {TAGS} and \
+             {NAMESPACES}, in utf8mb4 (MySQL) or UTF8 (PostgreSQL)"
         )
     })?;
     Ok(text.trim_start_matches('\u{feff}'))
@@ -265,7 +264,7 @@ fn is_semicolon(token: &Token<'_>) -> bool {
 fn check_no_inner_insert(statement: Tokens<'_>) -> Result<()> {
     for start in 1..statement.len() {
         let inner = &statement[start..];
-        if is_insert(inner) && find_table(inner, &[CONFIGS, NAMESPACES]).is_some() {
+        if is_insert(inner) && find_table(inner, &TABLES).is_some() {
             bail!(
                 "line {}: the previous statement has no semicolon",
                 line_of(inner)
@@ -397,6 +396,18 @@ impl DumpRow<'_> {
         text.with_context(|| format!("{column} is not a quoted string"))
     }
 
+    /// The config that this row is about.
+    fn config(&self, default_namespace: &str) -> Result<(ConfigKey, TenantForm)> {
+        let tenant = self.text("tenant_id")?;
+        let namespace = if ["", DEFAULT_NAMESPACE].contains(&tenant.as_str()) {
+            default_namespace
+        } else {
+            &tenant
+        };
+        let key = ConfigKey::new(namespace, &self.text("group_id")?, &self.text("data_id")?)?;
+        Ok((key, TenantForm::of(&tenant)))
+    }
+
     /// Like [`DumpRow::text`], but `None` instead of an empty text.
     fn optional_text(&self, column: &str) -> Result<Option<CompactString>> {
         let text = self.text(column)?;
@@ -431,7 +442,7 @@ impl DumpTables {
         check_no_inner_insert(statement)?;
         self.note_insert_into_ignored_table(statement);
 
-        let Some((table, rest)) = find_table(statement, &[CONFIGS, NAMESPACES]) else {
+        let Some((table, rest)) = find_table(statement, &TABLES) else {
             return Ok(());
         };
 
@@ -488,6 +499,8 @@ impl DumpTables {
             // Old versions of Nacos lack the last column.
             optional = 1;
             CONFIG_COLUMNS.split(' ').map(String::from).collect()
+        } else if table == TAGS {
+            TAG_COLUMNS.split(' ').map(String::from).collect()
         } else {
             NAMESPACE_COLUMNS.split(' ').map(String::from).collect()
         };
@@ -546,7 +559,7 @@ impl DumpTables {
         Ok(())
     }
 
-    /// Adds a row of either table.
+    /// Adds a row of one of [`TABLES`].
     fn add_row(
         &mut self,
         table: &str,
@@ -554,10 +567,10 @@ impl DumpTables {
         default_namespace: &str,
         keeps_first: bool,
     ) -> Result<()> {
-        let added = if table == CONFIGS {
-            self.add_config(row, default_namespace, keeps_first)
-        } else {
-            self.add_namespace(row)
+        let added = match table {
+            CONFIGS => self.add_config(row, default_namespace, keeps_first),
+            TAGS => self.add_tag(row, default_namespace),
+            _ => self.add_namespace(row),
         };
         added.with_context(|| format!("line {}", row.line))
     }
@@ -571,15 +584,9 @@ impl DumpTables {
         default_namespace: &str,
         keeps_first: bool,
     ) -> Result<()> {
-        let tenant = row.text("tenant_id")?;
         let content = row.text("content")?;
         let line = row.line;
-        let namespace = if ["", DEFAULT_NAMESPACE].contains(&tenant.as_str()) {
-            default_namespace
-        } else {
-            &tenant
-        };
-        let key = ConfigKey::new(namespace, &row.text("group_id")?, &row.text("data_id")?)?;
+        let (key, tenant_form) = row.config(default_namespace)?;
 
         ensure!(
             row.text("encrypted_data_key")?.is_empty(),
@@ -597,7 +604,7 @@ impl DumpTables {
 
         // The default namespace is the empty tenant in Nacos 2 and `public` in Nacos 3, so a dump
         // may have a config under both. Keep both for now: `into_content` picks one.
-        let slot = (key.clone(), TenantForm::of(&tenant));
+        let slot = (key.clone(), tenant_form);
         if let Some(earlier) = self.configs.get(&slot) {
             if keeps_first || earlier.md5 == config.md5 {
                 return Ok(());
@@ -638,8 +645,41 @@ impl DumpTables {
             format,
             description,
             app: row.optional_text("app_name")?,
-            ..ConfigAttributes::default()
+            usage: row.optional_text("c_use")?,
+            effect: row.optional_text("effect")?,
+            schema: row.optional_text("c_schema")?,
+            // The tags have a table of their own, and a row with a data key is rejected.
+            tags: None,
+            data_key: None,
         })
+    }
+
+    /// Adds a row of `config_tags_relation`. Its config may come later in the dump.
+    fn add_tag(&mut self, row: &DumpRow<'_>, default_namespace: &str) -> Result<()> {
+        let Ok(config) = row.config(default_namespace) else {
+            let line = row.line;
+            let note = format!("line {line}: a row without a valid config in {TAGS}");
+            self.ignored.push(note);
+            return Ok(());
+        };
+
+        let tag = row.text("tag_name")?;
+        let tags = self.tags.entry(config).or_default();
+        if !tags.contains(&tag) {
+            tags.push(tag);
+        }
+        Ok(())
+    }
+
+    /// Gives the configs their tags, once all rows are read.
+    fn attach_tags(&mut self) -> Result<()> {
+        for (slot, config) in &mut self.configs {
+            if let Some(tags) = self.tags.get(slot) {
+                config.attributes.tags = Some(tags.join(",").into());
+                archive::check(config).with_context(|| format!("the tags of {}", config.key))?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds a row of `tenant_info`. An illegal or blank name is replaced by the id.

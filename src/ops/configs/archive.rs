@@ -1,13 +1,13 @@
 //! The zip files with which Nacos exports and imports configs: one file `GROUP/dataId` for each
-//! config, and an index.
+//! config, and an index. Roster adds a file with the attributes that the index cannot hold.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt::Display,
     io::{Cursor, Read, Write},
 };
 
-use compact_str::CompactString;
+use compact_str::{CompactString, CompactStringExt};
 use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, limits::CONFIG_BYTES,
 };
@@ -20,6 +20,11 @@ use crate::configs::batch::bytes_in_batch;
 
 /// An index may have so many bytes for each file: enough for the longest names and attributes.
 const INDEX_ENTRY_BYTES: usize = 2 * 1024;
+
+/// The file with the attributes that the index cannot hold. They are not added to the index, whose
+/// fields differ between versions of Nacos. Nacos reports this file as unrecognized, and imports the
+/// configs.
+pub const ATTRIBUTES_FILE: &str = ".attributes.json";
 
 /// How large an archive may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -116,6 +121,86 @@ struct YamlIndexEntry {
     group: String,
     #[serde(rename = "type")]
     format: Option<String>,
+    /// Only newer versions of Nacos have this field.
+    #[serde(skip_serializing)]
+    config_tags: Option<String>,
+}
+
+/// An entry of [`ATTRIBUTES_FILE`].
+#[derive(Debug, Serialize, Deserialize)]
+struct AttributesEntry {
+    /// The MD5 of the content to which the data key belongs.
+    md5: CompactString,
+    attributes: ConfigAttributes,
+}
+
+/// The content of [`ATTRIBUTES_FILE`], by file name (`GROUP/dataId`).
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub struct FullAttributes(BTreeMap<String, AttributesEntry>);
+
+impl FullAttributes {
+    /// Lists the configs that would lose an attribute with only an index in this format.
+    fn beyond_index(configs: &[Config], format: IndexFormat) -> Self {
+        let mut entries = BTreeMap::new();
+        for config in configs {
+            let mut indexed = match format {
+                IndexFormat::Yaml => YamlIndexEntry::new(config).into_attributes(),
+                IndexFormat::Lines => ConfigAttributes {
+                    format: ConfigFormat::of_file(&config.key.id),
+                    app: config.attributes.app.clone(),
+                    ..ConfigAttributes::default()
+                },
+            };
+            let mut own = config.attributes.clone();
+            indexed.make_explicit();
+            own.make_explicit();
+
+            if indexed != own {
+                let entry = AttributesEntry {
+                    md5: config.md5.clone(),
+                    attributes: config.attributes.clone(),
+                };
+                entries.insert(file_name(&config.key), entry);
+            }
+        }
+        Self(entries)
+    }
+
+    /// Parses the text of [`ATTRIBUTES_FILE`].
+    pub fn parse(text: &str) -> serde_json::Result<Self> {
+        serde_json::from_str(text)
+    }
+
+    /// Adds to the attributes that an index has for the file `name`. People may edit the index, so
+    /// it takes precedence.
+    pub fn complete(&self, name: &str, indexed: &mut ConfigAttributes) {
+        let Some(full) = self.0.get(name).map(|entry| entry.attributes.clone()) else {
+            return;
+        };
+        *indexed = ConfigAttributes {
+            format: indexed.format,
+            description: indexed.description.take().or(full.description),
+            app: indexed.app.take().or(full.app),
+            tags: indexed.tags.take().or(full.tags),
+            ..full
+        };
+    }
+
+    /// Fails if the data key for the file `name` belongs to a content with another MD5.
+    fn check_data_key(&self, name: &str, md5: &str) -> Result<(), ArchiveError> {
+        match self.0.get(name) {
+            Some(entry) if entry.attributes.data_key.is_some() && entry.md5 != md5 => Err(invalid(
+                name,
+                "it has changed since the export, but its encryptedDataKey has not",
+            )),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// The path of a config in an archive.
+fn file_name(key: &ConfigKey) -> String {
+    format!("{}/{}", key.group, key.id)
 }
 
 impl YamlIndexEntry {
@@ -130,6 +215,7 @@ impl YamlIndexEntry {
             desc: attributes.description.as_deref().map(str::to_owned),
             group: key.group.to_string(),
             format: Some(attributes.format.name().to_owned()),
+            config_tags: None,
         }
     }
 
@@ -140,9 +226,17 @@ impl YamlIndexEntry {
             format: format.unwrap_or_else(|| ConfigFormat::of_file(&self.data_id)),
             app: self.app_name.map(Into::into),
             description: self.desc.map(Into::into),
+            tags: self.config_tags.as_deref().map(without_repeated_tags),
             ..ConfigAttributes::default()
         }
     }
+}
+
+/// Nacos imports a tag only once, however often its index names it.
+fn without_repeated_tags(tags: &str) -> CompactString {
+    let mut seen = BTreeSet::new();
+    let distinct = tags.split(',').filter(|tag| seen.insert(tag.trim()));
+    distinct.join_compact(",")
 }
 
 /// What the index files of an archive say about its configs.
@@ -154,6 +248,7 @@ struct ArchiveIndex {
     has_yaml: bool,
     /// The entries of the YAML index whose files were not read yet, by file name.
     entries: BTreeMap<String, YamlIndexEntry>,
+    full_attributes: FullAttributes,
 }
 
 impl ArchiveIndex {
@@ -164,11 +259,12 @@ impl ArchiveIndex {
         memory: &RequestMemory,
     ) -> Result<Self, ArchiveError> {
         let limits = zip.limits;
-        let lines = take_index_file(zip, files, IndexFormat::Lines)?;
-        let yaml = take_index_file(zip, files, IndexFormat::Yaml)?;
+        let lines = take_index_file(zip, files, IndexFormat::Lines.file_name())?;
+        let yaml = take_index_file(zip, files, IndexFormat::Yaml.file_name())?;
+        let json = take_index_file(zip, files, ATTRIBUTES_FILE)?;
 
         // An index is in memory as text, as entries, and in the names that the report lists.
-        for text in lines.iter().chain(&yaml) {
+        for text in lines.iter().chain(&yaml).chain(&json) {
             memory.add(3 * text.len())?;
         }
 
@@ -187,6 +283,10 @@ impl ArchiveIndex {
             index.has_yaml = true;
             index.entries = parse_yaml_index(&yaml, limits)?;
         }
+        if let Some(json) = json {
+            index.full_attributes =
+                FullAttributes::parse(&json).map_err(|error| invalid(ATTRIBUTES_FILE, error))?;
+        }
         Ok(index)
     }
 
@@ -201,35 +301,37 @@ impl ArchiveIndex {
         Some((group, id))
     }
 
-    /// The attributes of the config in the file `id`. Its `entry` in the YAML index takes
+    /// The attributes of the config in the file `name`. Its `entry` in the YAML index takes
     /// precedence over the other index, and over the extension of the file.
     fn attributes(
         &self,
         key: &ConfigKey,
-        id: &str,
+        name: &str,
         entry: Option<YamlIndexEntry>,
     ) -> ConfigAttributes {
-        match entry {
+        let mut attributes = match entry {
             Some(entry) => entry.into_attributes(),
             None => ConfigAttributes {
-                format: ConfigFormat::of_file(id),
+                format: match self.full_attributes.0.get(name) {
+                    Some(full) => full.attributes.format,
+                    None => ConfigFormat::of_file(&key.id),
+                },
                 app: self.apps.get(&line_key(key)).map(CompactString::from),
                 ..ConfigAttributes::default()
             },
-        }
+        };
+        self.full_attributes.complete(name, &mut attributes);
+        attributes
     }
 }
 
-/// Removes the index of this format from `files`, and returns its text.
+/// Removes the index with this name from `files`, and returns its text.
 fn take_index_file(
     zip: &mut Unpacker<'_>,
     files: &mut Vec<PackedFile>,
-    format: IndexFormat,
+    name: &str,
 ) -> Result<Option<String>, ArchiveError> {
-    let Some(position) = files
-        .iter()
-        .position(|file| file.name == format.file_name())
-    else {
+    let Some(position) = files.iter().position(|file| file.name == name) else {
         return Ok(None);
     };
     let max_bytes = zip.limits.files.saturating_mul(INDEX_ENTRY_BYTES);
@@ -245,12 +347,12 @@ fn line_key(ConfigKey { group, id, .. }: &ConfigKey) -> String {
     }
 }
 
-/// Packs configs into a zip that Nacos can import, with an index in the given format.
+/// Packs configs with all their attributes into a zip that Nacos can import, with an index in the
+/// given format.
 pub fn write(configs: &[Config], format: IndexFormat) -> Result<Vec<u8>, ZipError> {
     let mut zip = ZipWriter::new(Cursor::new(Vec::new()));
     for Config { key, content, .. } in configs {
-        let name = format!("{}/{}", key.group, key.id);
-        zip.start_file(name.as_str(), SimpleFileOptions::default())?;
+        zip.start_file(file_name(key).as_str(), SimpleFileOptions::default())?;
         zip.write_all(content.text().as_bytes())?;
     }
 
@@ -258,6 +360,13 @@ pub fn write(configs: &[Config], format: IndexFormat) -> Result<Vec<u8>, ZipErro
     if !index.is_empty() {
         zip.start_file(format.file_name(), SimpleFileOptions::default())?;
         zip.write_all(index.as_bytes())?;
+    }
+
+    let attributes = FullAttributes::beyond_index(configs, format);
+    if !attributes.0.is_empty() {
+        zip.start_file(ATTRIBUTES_FILE, SimpleFileOptions::default())?;
+        let json = serde_json::to_vec_pretty(&attributes).map_err(std::io::Error::other)?;
+        zip.write_all(&json)?;
     }
     Ok(zip.finish()?.into_inner())
 }
@@ -422,8 +531,9 @@ pub fn read(
         }
 
         let key = ConfigKey::new(namespace, group, id).map_err(|error| invalid(name, error))?;
-        let attributes = index.attributes(&key, id, entry);
+        let attributes = index.attributes(&key, name, entry);
         let config = Config::new(key, &text, attributes, by.clone());
+        index.full_attributes.check_data_key(name, &config.md5)?;
         memory.add(bytes_in_batch(&config))?;
         archive.configs.push(config);
     }

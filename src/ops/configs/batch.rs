@@ -12,8 +12,8 @@ use roster_engine::{
     node::NodeError,
 };
 use roster_model::{
-    Action, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigKey, ConfigOperation,
-    DEFAULT_NAMESPACE, Precondition, Proposal, RegistryError, ResourceKind,
+    Action, ChangedBy, Config, ConfigError, ConfigKey, ConfigOperation, DEFAULT_NAMESPACE,
+    Precondition, Proposal, RegistryError, ResourceKind,
 };
 use roster_runtime::connection::{BudgetError, RequestMemory};
 use thiserror::Error;
@@ -336,13 +336,8 @@ impl ConfigOps<'_> {
             let key = ConfigKey::new(namespace, group, id)
                 .map_err(|error| BatchError::Invalid(error.to_string()))?;
 
-            let attributes = ConfigAttributes {
-                tags: None,
-                ..source.attributes.clone()
-            };
             let copy = Config {
                 key,
-                attributes,
                 changed: sender.by.clone(),
                 ..source.clone()
             };

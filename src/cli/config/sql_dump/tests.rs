@@ -55,13 +55,23 @@ fn the_rows_of_both_tables_are_read_among_other_statements() {
 }
 
 #[test]
-fn gray_releases_and_tags_are_reported_once_for_each_table() {
-    for table in [
-        "config_info_beta",
-        "config_info_tag",
-        "config_info_gray",
-        "config_tags_relation",
-    ] {
+fn a_config_gets_its_tags_wherever_they_are_in_the_dump() {
+    let dump = "INSERT INTO config_tags_relation VALUES (1, 'eu', '', 'a', 'G', '', 1);
+        INSERT INTO config_info (data_id, group_id, content) VALUES ('a', 'G', 'x'), ('b', 'G', 'x');
+        INSERT INTO config_tags_relation VALUES (1, 'core', '', 'a', 'G', '', 2);";
+    let content = read(dump.as_bytes(), "public", None).expect("valid");
+
+    let tags = content
+        .configs
+        .iter()
+        .map(|config| config.attributes.tags.as_deref());
+    assert_eq!(Vec::from_iter(tags), [Some("eu,core"), None]);
+    assert!(content.ignored.is_empty(), "{:?}", content.ignored);
+}
+
+#[test]
+fn gray_releases_are_reported_once_for_each_table() {
+    for table in ["config_info_beta", "config_info_tag", "config_info_gray"] {
         let rows = format!("INSERT INTO `{table}` VALUES (1);\n").repeat(2);
         let content = read(
             format!("DROP TABLE {table};\n{rows}").as_bytes(),
@@ -146,7 +156,7 @@ fn each_form_of_pg_dump_is_read_exactly() {
         assert_eq!(content.namespaces[0].name, "生产");
         assert!(content.warnings.is_empty(), "{:?}", content.warnings);
 
-        // The table of gray releases is empty, so only that of the tags is reported.
+        // The table of gray releases is empty, and the only tag names no config.
         let ignored = &content.ignored;
         assert!(
             ignored.len() == 1 && ignored[0].ends_with("config_tags_relation"),

@@ -88,6 +88,8 @@ const REPEATED: &str = "The same content again is no change. Otherwise restarts 
                         would push out the history";
 const OWN_ENTRY: &str = "An entry of the history is only found under its own name. Status 403 \
                          would reveal those of others";
+const CLONED_TAGS: &str = "A clone has the tags of its source. Nacos drops them";
+const KEPT_DESCRIPTION: &str = "A publish without a description keeps it, as in Nacos 3.3";
 const DEFECT: &str = "The recording shows a defect of Nacos, and names the better response";
 
 pub const DEVIATIONS: &[Deviation] = &[
@@ -198,6 +200,26 @@ pub const DEVIATIONS: &[Deviation] = &[
     Deviation {
         id: "v1-publish/namespace-public-read",
         why: DEFECT,
+    },
+    Deviation {
+        id: "v1-clone/other-namespace",
+        why: CLONED_TAGS,
+    },
+    Deviation {
+        id: "v3-admin-clone/other-namespace",
+        why: CLONED_TAGS,
+    },
+    Deviation {
+        id: "v3-console-config/clone-other-namespace",
+        why: CLONED_TAGS,
+    },
+    Deviation {
+        id: "v1-publish/again-without-attributes",
+        why: KEPT_DESCRIPTION,
+    },
+    Deviation {
+        id: "v3-admin-publish/again-without-attributes",
+        why: KEPT_DESCRIPTION,
     },
     Deviation {
         id: "v1-zip/import-abort",

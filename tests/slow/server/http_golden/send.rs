@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _, io};
 use axum::Router;
 use base64::{Engine, prelude::BASE64_STANDARD};
 use roster_auth::PasswordError;
+use roster_ops::configs::archive::ATTRIBUTES_FILE;
 use serde_json::Value;
 
 use super::case::{Answer, Pairs, Placeholders, Request};
@@ -231,7 +232,12 @@ fn normal(to: &Target, answer: &HttpAnswer, text: &str, values: &Placeholders) -
         .is_some_and(|media_type| media_type.contains("json"));
     let (kind, body) = match serde_json::from_str::<Value>(&text) {
         _ if let Some(files) = unzipped(&answer.body) => {
-            ("zip", files.into_iter().map(exported).collect())
+            // Roster adds this file for the attributes that Nacos drops. `tests/server/copies.rs`
+            // checks it.
+            let files = files
+                .into_iter()
+                .filter(|(name, _)| name != ATTRIBUTES_FILE);
+            ("zip", files.map(exported).collect())
         }
         _ if text.is_empty() => ("empty", Value::Null),
         Ok(json) if json.is_object() || json.is_array() || json.is_boolean() || is_json => {
