@@ -15,7 +15,6 @@
 use std::{
     collections::BTreeMap,
     fs, io,
-    ops::ControlFlow,
     path::{Path, PathBuf},
     sync::{
         Arc,
@@ -39,6 +38,7 @@ use crate::{
     error::{FirstError, contain_panic},
     files,
     flush::Flusher,
+    format6,
     record::FORMAT,
 };
 
@@ -214,20 +214,33 @@ fn sync_all(dir: &Path, path: &Path) -> Result<(), StoreError> {
     files::sync(dir)
 }
 
-/// Reads the store's file `format`, and returns the id of its key if it is encrypted. Fails if the
-/// file is missing or damaged, or names a format that this release cannot read.
-pub(crate) fn read_format(dir: &Path) -> Result<Option<KeyId>, StoreError> {
+/// The content of the file `format`.
+pub(crate) struct StoreFormat {
+    pub(crate) number: u8,
+    /// `None` if the store is not encrypted.
+    pub(crate) key: Option<KeyId>,
+}
+
+/// Reads the store's file `format`. Fails if the file is missing or damaged, or names a format that
+/// this release cannot read.
+pub(crate) fn read_format(dir: &Path) -> Result<StoreFormat, StoreError> {
     let damaged = |how| StoreError::damaged(dir, format!("the file {FORMAT_NAME} is {how}"));
     let bytes = files::read(&dir.join(FORMAT_NAME))?.ok_or_else(|| damaged("missing"))?;
     let intact = bytes
         .split_last_chunk()
         .filter(|(content, crc)| crc32fast::hash(content).to_be_bytes() == **crc);
-    match intact.and_then(|(content, _)| content.split_first()) {
-        Some((&FORMAT, [])) => Ok(None),
-        Some((&FORMAT, id)) => Ok(Some(KeyId(id.try_into().map_err(|_| damaged("too long"))?))),
-        Some((other, _)) => Err(StoreError::format(dir, *other)),
-        None => Err(damaged("not as it was written")),
+    let Some((&number, id)) = intact.and_then(|(content, _)| content.split_first()) else {
+        return Err(damaged("not as it was written"));
+    };
+    if ![FORMAT, format6::FORMAT].contains(&number) {
+        return Err(StoreError::format(dir, number));
     }
+
+    let key = match id {
+        [] => None,
+        id => Some(KeyId(id.try_into().map_err(|_| damaged("too long"))?)),
+    };
+    Ok(StoreFormat { number, key })
 }
 
 /// Atomically writes the file `format`: the store's format number, the id of its key if it has one,
@@ -545,6 +558,8 @@ pub(crate) fn read_witness(dir: &Path) -> Result<Vec<u8>, StoreError> {
 
 #[cfg(test)]
 mod tests {
+    use std::ops::ControlFlow;
+
     use super::*;
 
     fn pairs(database: &Database, from: u8, before: u8) -> Vec<(u8, u8)> {

@@ -13,7 +13,7 @@ use std::{
 use roster_model::DataTooOld;
 use thiserror::Error;
 
-use crate::{encryption::MissingKey, record::FORMAT};
+use crate::encryption::MissingKey;
 
 /// What an operator can do about a damaged file. A node cannot know whether another copy of its
 /// data exists.
@@ -57,8 +57,8 @@ pub enum StoreError {
     },
     /// Another version of Roster wrote the data, in another format.
     #[error(
-        "the store of the raft group in {dir} has format {format}, and this version of Roster \
-         reads only format {FORMAT}. Nothing was changed. Make a backup with the version that \
+        "the store of the raft group in {dir} has format {format}, which this version of \
+         Roster cannot read. Nothing was changed. Make a backup with the version that \
          wrote it, and restore that with this version (docs/guides/backup.md)"
     )]
     Format {

@@ -34,6 +34,7 @@ pub mod encryption;
 mod error;
 mod files;
 mod flush;
+mod format6;
 mod log;
 mod log_meta;
 mod log_sizes;
@@ -71,6 +72,7 @@ use crate::{
     disk::{Disk, Tree},
     encrypted_disk::EncryptedDisk,
     encryption::{EncryptionKey, KeyRing},
+    format6::Format6Disk,
     state::{
         applied::{AppliedState, DecodedEntry, Effects, SharedAppliedState},
         state_machine::{ChangeListener, StateMachine},
@@ -98,8 +100,8 @@ impl Store {
     /// Like [`Store::open`], but gives up if the database makes no progress for `timeout`.
     fn open_within(dir: &Path, keys: &KeyRing, timeout: Duration) -> Result<Self, StoreError> {
         database::create_if_missing(dir, keys.primary_id(), timeout)?;
-        let key_id = database::read_format(dir)?;
-        let key = match key_id {
+        let format = database::read_format(dir)?;
+        let key = match format.key {
             Some(id) => Some(keys.find(id, dir)?.clone()),
             None => None,
         };
@@ -112,9 +114,9 @@ impl Store {
                     inner: database,
                     key: key.clone(),
                 };
-                Self::load_from(disk, &snapshots, Some(key))
+                Self::load_in_format(format.number, disk, &snapshots, Some(key))
             }
-            None => Self::load_from(database, &snapshots, None),
+            None => Self::load_in_format(format.number, database, &snapshots, None),
         };
 
         loaded.map_err(|error| match error {
@@ -132,6 +134,18 @@ impl Store {
         snapshots: &Path,
     ) -> Result<Self, StoreError> {
         Self::load_from(disk.open(), snapshots, None)
+    }
+
+    fn load_in_format(
+        format: u8,
+        disk: impl Disk,
+        snapshot_dir: &Path,
+        key: Option<EncryptionKey>,
+    ) -> Result<Self, StoreError> {
+        match format {
+            format6::FORMAT => Self::load_from(Format6Disk(disk), snapshot_dir, key),
+            _ => Self::load_from(disk, snapshot_dir, key),
+        }
     }
 
     /// Loads the store from an open disk: checks the log, and rebuilds the applied state from the

@@ -13,7 +13,7 @@ use roster_platform::{
 use crate::{
     Store, StoreError,
     encryption::KeyRing,
-    rewrite,
+    format6, rewrite,
     salvage::{DATABASE_FILE, UNOPENED_COPY},
 };
 
@@ -35,7 +35,8 @@ pub struct OnDisk {
 }
 
 impl OnDisk {
-    /// Opens or creates the store, and leaves it its key. First copies sled's file if the disk has
+    /// Opens or creates the store, and changes neither its key nor its format.
+    /// First copies sled's file if the disk has
     /// room, because sled overwrites data behind a damaged place. If opening fails, the copy stays
     /// for `roster cluster recover`; otherwise it is deleted.
     pub fn open_without_rewrite(&self) -> Result<Store, StoreError> {
@@ -70,10 +71,16 @@ impl OnDisk {
 }
 
 impl Medium for OnDisk {
-    /// Opens or creates the store. If it lacks the primary key, first rewrites it with that key.
-    /// If that fails, the store keeps its key, so that the node keeps its vote.
+    /// Opens or creates the store. If it has an old format, first migrates it. If it lacks the
+    /// primary key, first rewrites it with that key. If that fails, the store keeps its key, so that
+    /// the node keeps its vote.
     fn open(&self) -> Result<Store, StoreError> {
         let store = self.open_without_rewrite()?;
+        if format6::is_used_in(&self.dir)? {
+            format6::migrate(store, &self.dir, &self.keys)?;
+            return self.open_without_rewrite();
+        }
+
         let stored = rewrite::stored_key(&self.dir)?;
         let Some(key) = self
             .keys

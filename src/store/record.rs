@@ -11,8 +11,8 @@ use crate::{
     disk::{Disk, DiskWrite, Tree},
 };
 
-/// The format of the store, including its log entries. New kinds of Raft data need no other number,
-/// but a new cluster version.
+/// The format of the store, including its log entries. New kinds of Raft data and new rules need no
+/// other number, but a new cluster version. Another number needs a migration, like `format6.rs`.
 pub(crate) const FORMAT: u8 = 8;
 const HEAD: usize = 1 + 4 + 4;
 /// The maximum number of bytes of content in a part. With its head a part has 4 KiB.

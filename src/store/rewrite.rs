@@ -1,6 +1,6 @@
-//! Gives a store another key, by copying all of it to a new directory. sled keeps deleted values in
-//! its file for any length of time, so nothing less would remove what is in the clear or has an old
-//! key.
+//! Gives a store another key or today's format, by copying all of it to a new directory. sled keeps
+//! deleted values in its file for any length of time, so nothing less would remove what is in the
+//! clear or has an old key.
 //!
 //! The copy is made in `store.rewritten`, synced, and read back. Then `store` is renamed to
 //! `store.former`, the copy to `store`, and `store.former` is deleted. After a crash, the existence
@@ -40,6 +40,7 @@ pub fn stored_key(dir: &Path) -> Result<Option<KeyId>, StoreError> {
     } else {
         dir.to_owned()
     })
+    .map(|format| format.key)
 }
 
 /// The directories that exist of the store in `dir`, each with its key. There are two during a
@@ -49,7 +50,14 @@ pub fn stored_copies(dir: &Path) -> Vec<(PathBuf, Option<KeyId>)> {
         .into_iter()
         .filter(|dir| dir.exists());
     existing
-        .map(|dir| (dir.clone(), database::read_format(&dir).unwrap_or_default()))
+        .map(|dir| {
+            (
+                dir.clone(),
+                database::read_format(&dir)
+                    .ok()
+                    .and_then(|format| format.key),
+            )
+        })
         .collect()
 }
 
@@ -128,7 +136,7 @@ pub(crate) fn copy(old: &Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreE
     if !has_same_data(&Store::open(dir, keys)?, old) {
         return Err(StoreError::io(
             dir,
-            io::Error::other("the encrypted copy differs from the store"),
+            io::Error::other("the copy differs from the store"),
         ));
     }
     files::sync_tree(dir)

@@ -21,6 +21,7 @@ use crate::{
     database::{self, SNAPSHOTS_NAME},
     encrypted_disk::log_value,
     encryption::{KeyRing, VALUE_MAGIC},
+    format6,
     log_meta::Witness,
     record::{FORMAT, checksum, part_key},
     rewrite::stored_key,
@@ -97,7 +98,7 @@ impl SalvagedState {
 pub fn salvage(dir: &Path, keys: &KeyRing) -> io::Result<SalvagedState> {
     // The witness is a separate file that names the last log entry. It may be damaged too.
     let witness = database::read_witness(dir)
-        .and_then(|bytes| Witness::decode(dir, &bytes))
+        .and_then(|bytes| Witness::decode(dir, &format6::upgraded(bytes)))
         .ok();
     let last_witnessed = witness.and_then(|witness| witness.last);
 
@@ -178,8 +179,9 @@ fn salvage_log(dir: &Path, snapshot_files: &[PathBuf], keys: &KeyRing) -> io::Re
         });
     }
 
-    // Plain values begin with `FORMAT`, and encrypted ones with `VALUE_MAGIC`.
-    let entries = find_entries(&mut candidates(&bytes, &[FORMAT]));
+    // Plain values begin with their format, and encrypted ones with `VALUE_MAGIC`.
+    let mut plain = candidates(&bytes, &[FORMAT]).chain(candidates(&bytes, &[format6::FORMAT]));
+    let entries = find_entries(&mut plain);
     // No file names a key, but the values may still show that the store is encrypted.
     if entries.is_empty() && candidates(&bytes, &VALUE_MAGIC).next().is_some() {
         return Err(io::Error::other(

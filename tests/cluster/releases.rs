@@ -1,5 +1,5 @@
 //! This version reads the data directory and the backup of each release (`tests/releases`), and
-//! rejects older and newer data. `tests/releases/README.md` describes the samples.
+//! rejects newer data and that of development builds. `tests/releases/README.md` describes the samples.
 
 use std::{
     collections::BTreeMap,
@@ -9,11 +9,13 @@ use std::{
 };
 
 use roster_model::{ClusterVersion, DataTooOld};
-use roster_store::{StoreError, encryption::KeyRing, read_snapshot};
-use serde_json::json;
+use roster_store::{Store, StoreError, encryption::KeyRing, read_snapshot};
+use serde_json::{Value, json};
 use zip::{ZipArchive, ZipWriter, write::SimpleFileOptions};
 
-use crate::support::{NodeProcess, eventually, group, leader, put_done, read, roster, run_command};
+use crate::support::{
+    NodeProcess, eventually, group, leader, path, put_done, read, roster, run_cluster, run_command,
+};
 
 /// What a node logs after an upgrade.
 const RAISED: &str = "the cluster version was raised";
@@ -242,13 +244,78 @@ fn assert_directory_is_rejected(data: &Path, words: &str) {
 }
 
 #[test]
-fn a_data_directory_with_an_older_log_format_is_rejected_and_not_changed() {
+fn a_data_directory_of_a_development_build_is_rejected_and_not_changed() {
     let dir = tempfile::tempdir().expect("a directory");
     unpack(
-        &releases().join("1.0.0-rc.2/unsupported-data.zip"),
+        &releases().join("1.0.0-rc.1/data-of-version-4.zip"),
         dir.path(),
     );
-    assert_directory_is_rejected(dir.path(), "Make a backup with the version that wrote it");
+    assert_directory_is_rejected(dir.path(), "has cluster version 4");
+
+    // A recovery finds the version in the data itself.
+    fs::write(dir.path().join("raft/version"), "damaged").expect("is written");
+    let recover = ["cluster", "recover", "--advertise", "127.0.0.1:8848"];
+    assert_rejected(&recover, dir.path(), "has cluster version 4");
+}
+
+#[test]
+fn a_replay_of_the_first_release_gives_the_state_of_its_backup() {
+    for name in [".", "before-raise", "late-raise"] {
+        let sample = releases().join("1.0.0-rc.1").join(name);
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(&sample.join("data.zip"), dir.path());
+
+        let keys = KeyRing::default();
+        let (expected, meta) = read_snapshot(&sample.join("backup"), &keys).expect("is read");
+        let store = Store::open(&dir.path().join("raft/store"), &keys).expect("opens");
+
+        let replayed = store.shared().current();
+        assert_eq!(replayed.meta.last_log_id, meta.last_log_id, "{name}");
+        assert_eq!(replayed.state.hash(), expected.hash(), "{name}");
+    }
+}
+
+/// The members of these samples have fixed addresses, so only one can run here.
+/// `src/store/tests/format6.rs` checks that all three agree.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_killed_leader_of_an_earlier_release_is_recovered_with_all_acknowledged_data() {
+    for sample in [
+        "1.0.0-rc.2/cluster.zip",
+        "1.0.0-rc.2/cluster-encrypted.zip",
+        "1.0.0-rc.3/cluster.zip",
+        "1.0.0-rc.3/cluster-encrypted.zip",
+    ] {
+        let dir = tempfile::tempdir().expect("a directory");
+        unpack(&releases().join(sample), dir.path());
+        let expected = fs::read(dir.path().join("expected.json")).expect("a file");
+        let expected: Value = serde_json::from_slice(&expected).expect("JSON");
+        let data = dir
+            .path()
+            .join(expected["leader"].as_str().expect("a name"));
+        let key_file = dir.path().join("keys");
+        let mut keys = Vec::new();
+        if key_file.exists() {
+            keys.extend(["--encryption-key-file", path(&key_file)]);
+        }
+
+        let recover = [
+            "recover",
+            "--advertise",
+            "127.0.0.1:8848",
+            "--data",
+            path(&data),
+        ];
+        let printed = run_cluster(&[&recover[..], &keys].concat()).expect("recovers");
+        assert!(!printed.contains("damaged"), "{sample}: {printed}");
+
+        let node = NodeProcess::start_single(data, &keys).await;
+        for read in expected["reads"].as_array().expect("reads") {
+            let [target, text] = [0, 1].map(|at| read[at].as_str().expect("a text"));
+            let shown = node.ok("GET", target).await;
+            assert!(shown.contains(text), "{sample}: {target}: {shown}");
+        }
+        put_done(&node, "ledger", 1, 1).await;
+    }
 }
 
 #[test]

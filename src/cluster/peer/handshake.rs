@@ -56,8 +56,8 @@ pub(crate) enum HandshakeError {
     /// node", because both write it to their logs.
     #[error(
         "the two nodes run releases of Roster that cannot form a cluster (versions {0} and \
-         {PROTOCOL_VERSION} of the cluster protocol). Make a backup with the older release. Then \
-         stop all nodes, and give them the same binary (docs/guides/upgrade.md)"
+         {PROTOCOL_VERSION} of the cluster protocol). To upgrade, stop all nodes, give them the \
+         same binary, and start them again (docs/guides/upgrade.md)"
     )]
     Version(u32),
     /// The other node belongs to another cluster.

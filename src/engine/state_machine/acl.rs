@@ -206,7 +206,8 @@ impl Edit<'_> {
             return;
         };
 
-        if !keys.has_too_many_changed_users() && keys.changed_users.insert(user.into()) {
+        let is_full = keys.has_too_many_changed_users() && !self.predates_limits();
+        if !is_full && keys.changed_users.insert(user.into()) {
             self.put(CommittedValue::TokenKeys(keys));
         }
     }
@@ -354,10 +355,13 @@ impl Edit<'_> {
 
 #[cfg(test)]
 mod tests {
-    use roster_model::Proposal;
+    use roster_model::{ClusterVersion, Proposal, ProposalId};
 
     use super::*;
-    use crate::test_support::StandaloneMachine;
+    use crate::{
+        state_machine::{EntryFormat, State},
+        test_support::StandaloneMachine,
+    };
 
     fn user(name: &str) -> User {
         User::new(name, "hash")
@@ -579,5 +583,40 @@ mod tests {
         };
         assert_eq!(keys.changed_users.len(), limits::CHANGED_USERS + 1);
         assert!(!keys.accepts_nacos_tokens_of("bob"));
+    }
+
+    #[test]
+    fn format_6_limits_the_names_of_deleted_users_only_after_the_first_raise() {
+        for (version, beyond_limit) in [(ClusterVersion::FIRST, 2), (ClusterVersion::OLDEST, 1)] {
+            let mut state = State::default();
+            let names = (0..limits::CHANGED_USERS).map(|number| number.to_string().into());
+            state.insert(&CommittedValue::TokenKeys(TokenKeys {
+                changed_users: names.collect(),
+                ..TokenKeys::default()
+            }));
+
+            let delete = |name: &str| Proposal::Access(AccessOperation::DeleteUser(name.into()));
+            let log = [
+                Proposal::RaiseVersion(version),
+                delete("ann"),
+                delete("bob"),
+            ];
+            for (proposal, number) in log.into_iter().zip(0..) {
+                let id = ProposalId {
+                    origin: 1,
+                    number,
+                    oldest: number,
+                };
+                state.apply_in_format(&id, proposal.into(), EntryFormat::Format6);
+            }
+
+            let Some(CommittedValue::TokenKeys(keys)) = state.get(&CommittedKey::TokenKeys) else {
+                panic!("the keys are stored")
+            };
+            assert_eq!(
+                keys.changed_users.len(),
+                limits::CHANGED_USERS + beyond_limit
+            );
+        }
     }
 }

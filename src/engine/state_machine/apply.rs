@@ -14,7 +14,7 @@ use crate::{
     registry::address,
     state_machine::{
         State,
-        rules::Rules,
+        rules::{EntryFormat, Rules},
         state::Pair,
         storage::{Account, check_size},
     },
@@ -40,10 +40,19 @@ impl State {
     /// and the disk. A repeated `id` changes nothing and gets the first outcome, or `Outcome::Late`
     /// if that may have been forgotten. Of a rejected proposal only the outcome is stored.
     pub fn apply(&mut self, id: &ProposalId, command: impl Into<Command>) -> ApplyResult {
-        let command = command.into();
+        self.apply_in_format(id, command.into(), EntryFormat::Current)
+    }
+
+    /// Like [`Self::apply`], with the rules for a log entry that had this `format`.
+    pub fn apply_in_format(
+        &mut self,
+        id: &ProposalId,
+        command: Command,
+        format: EntryFormat,
+    ) -> ApplyResult {
         let earlier_outcome = self.earlier_outcome(id);
         let mut edit = Edit {
-            rules: Rules::of(self.version()),
+            rules: Rules::of(format, self.version()),
             state: self,
             changes: Vec::new(),
             pairs: Vec::new(),
@@ -436,9 +445,12 @@ impl Edit<'_> {
 
         // A value from a backup or from the history may have been in the reserve.
         value.set_in_reserve(false);
-        let inserted = match self.limits {
-            Some(limits) => self.insert_or_use_reserve(limits, &mut value),
-            None => Ok(self.state.insert(&value)),
+        let inserted = match (self.limits, self.rules) {
+            (Some(limits), Rules::Format6) => self.insert_within(limits, &value),
+            (Some(limits), Rules::Version5 | Rules::Version6) => {
+                self.insert_or_use_reserve(limits, &mut value)
+            }
+            (None, _) => Ok(self.state.insert(&value)),
         };
         match inserted {
             Ok(Some((key, Some(bytes)))) => {

@@ -195,7 +195,7 @@ impl Room {
     /// The record that is dropped next. It is the oldest of its series.
     fn next_to_drop(&self, rules: Rules) -> Option<u64> {
         match rules {
-            Rules::Version5 => self.oldest_of_largest_user(),
+            Rules::Format6 | Rules::Version5 => self.oldest_of_largest_user(),
             Rules::Version6 => self
                 .oldest_of_deleted()
                 .or_else(|| self.oldest_of_largest_user()),

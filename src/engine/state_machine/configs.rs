@@ -68,7 +68,9 @@ impl Edit<'_> {
         let gray_names = self.gray_names(&config.key);
         let names = gray_names.iter().map(|name| name.as_str()).chain([""]);
         let stored = names.filter_map(|name| self.stored_config(&config.key, name));
-        config.check_data_key(stored)?;
+        if !self.predates_limits() {
+            config.check_data_key(stored)?;
+        }
 
         if let Some(previous) = previous {
             // Some applications publish the same content at each start.
@@ -228,7 +230,7 @@ impl Edit<'_> {
         let previous_attributes = previous.map(|previous| &previous.attributes);
         config.attributes.inherit(previous_attributes);
         match self.rules {
-            Rules::Version5 => {}
+            Rules::Format6 | Rules::Version5 => {}
             Rules::Version6 => config.attributes.inherit_description(previous_attributes),
         }
 

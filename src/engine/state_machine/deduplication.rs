@@ -21,6 +21,8 @@ pub(super) const WINDOW: u64 = 32_768;
 /// forgotten. While a proposal is repeated, each member of the largest cluster would have to start
 /// three times to push its origin out.
 pub(super) const ORIGINS: usize = 4 * limits::CLUSTER_SIZE;
+/// The same for the first entries of a log of format 6.
+const FORMAT_6_ORIGINS: usize = 32;
 /// How many outcomes each proposal may remove, so that no proposal takes long.
 const FORGOTTEN_AT_ONCE: usize = 4;
 
@@ -98,7 +100,12 @@ impl Edit<'_> {
         self.forget_settled(id.origin);
 
         // An origin here is one run of a proposing node, so those of earlier runs must make room.
-        if is_new_origin && self.state.origins().count() > ORIGINS {
+        let max_origins = if self.predates_limits() {
+            FORMAT_6_ORIGINS
+        } else {
+            ORIGINS
+        };
+        if is_new_origin && self.state.origins().count() > max_origins {
             self.forget_idlest_origin();
         }
     }

@@ -309,9 +309,17 @@ impl FormerConfigs {
         }
 
         match rules {
+            Rules::Format6 => self.oldest_in_largest_namespace().cloned(),
             Rules::Version5 => self.in_largest_namespace().cloned(),
             Rules::Version6 => self.least_needed().cloned(),
         }
+    }
+
+    /// Scans the versions, because an index is not worth its memory for the few entries of format 6.
+    fn oldest_in_largest_namespace(&self) -> Option<&HistoryId> {
+        let (_, largest) = self.all.namespaces.largest()?;
+        let mut histories = self.by_revision.values().map(|entry| &entry.history);
+        histories.find(|history| history.key.namespace == *largest)
     }
 
     /// In the namespace with the most bytes, removed configs may keep half of them. Beyond that,

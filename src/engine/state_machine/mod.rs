@@ -29,6 +29,7 @@ mod tests;
 
 pub use apply::ApplyResult;
 pub use history::HistoryLevel;
+pub use rules::EntryFormat;
 pub use state::{Pair, State};
 pub use storage::StorageLevel;
 pub(crate) use storage::check_parts;

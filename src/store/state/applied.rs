@@ -11,13 +11,14 @@ use std::{io, sync::Arc};
 
 use openraft::EntryPayload;
 use parking_lot::{Mutex, RwLock};
-use roster_engine::state_machine::{Pair, State};
+use roster_engine::state_machine::{EntryFormat, Pair, State};
 use roster_model::{ClusterVersion, Command, CommittedChange, Outcome, ProposalId};
 use roster_wire::raft::decode_command;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 
 use crate::{
     blocking::off_thread,
+    format6,
     state::checkpoint::{Checkpoint, CheckpointHistory, Comparison},
     types::{Entry, LogId, RaftMembership, SnapshotMeta, StoredMembership},
 };
@@ -51,7 +52,7 @@ pub struct DecodedEntry {
 enum DecodedPayload {
     Blank,
     Members(RaftMembership),
-    Command(ProposalId, Box<Command>),
+    Command(ProposalId, Box<Command>, EntryFormat),
 }
 
 impl DecodedEntry {
@@ -62,12 +63,19 @@ impl DecodedEntry {
             EntryPayload::Blank => DecodedPayload::Blank,
             EntryPayload::Membership(members) => DecodedPayload::Members(members),
             EntryPayload::Normal(command) => {
-                let (id, command) = decode_command(&command.0).map_err(|error| {
-                    io::Error::other(format!(
-                        "this version of Roster cannot decode entry {log_id} of the log: {error}"
-                    ))
-                })?;
-                DecodedPayload::Command(id, Box::new(command))
+                let (id, command, format) = match decode_command(&command.0) {
+                    Ok((id, command)) => (id, command, EntryFormat::Current),
+                    Err(error) => match format6::decode_command(&command.0) {
+                        Some((id, command)) => (id, command, EntryFormat::Format6),
+                        None => {
+                            return Err(io::Error::other(format!(
+                                "this version of Roster cannot decode entry {log_id} of the log: \
+                                 {error}"
+                            )));
+                        }
+                    },
+                };
+                DecodedPayload::Command(id, Box::new(command), format)
             }
         };
         Ok(Self { log_id, payload })
@@ -84,9 +92,9 @@ impl AppliedState {
                 self.meta.last_membership = StoredMembership::new(Some(entry.log_id), members);
                 None
             }
-            DecodedPayload::Command(id, command) => {
+            DecodedPayload::Command(id, command, format) => {
                 let kind = command.change.kind();
-                let mut applied = self.state.apply(&id, *command);
+                let mut applied = self.state.apply_in_format(&id, *command, format);
                 let index = entry.log_id.index;
                 let rejected = matches!(applied.outcome, Outcome::Rejected(_) | Outcome::Late);
                 tracing::debug!(%id, kind, index, rejected, "applied a proposal");

@@ -102,7 +102,7 @@ async fn errors_name_missing_files_and_say_what_to_do_about_other_formats() {
             .to_string();
         for part in [
             &format!("has format {other}"),
-            "only format 8",
+            "cannot read",
             "Make a backup with the version",
         ] {
             assert!(error.contains(part), "{error}");

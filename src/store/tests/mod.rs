@@ -2,5 +2,6 @@
 
 mod damage;
 mod encryption;
+mod format6;
 mod runs;
 mod suite;

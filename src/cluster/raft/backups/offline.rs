@@ -16,7 +16,7 @@ use openraft::{
     type_config::TypeConfigExt,
 };
 use roster_engine::state_machine::State;
-use roster_model::{ClusterVersion, NodeId};
+use roster_model::{ClusterVersion, DataTooOld, NodeId};
 use roster_platform::durable;
 use roster_runtime::{DataDir, DataDirError, random_bits};
 use roster_store::{
@@ -320,6 +320,9 @@ async fn recover_damaged(
 ) -> Result<String, OfflineError> {
     let dir = &data_dir.raft();
     let saved = salvage(&dir.join("store"), keys).map_err(OfflineError::Salvage)?;
+    // The file that normally records the cluster version may be the damaged one.
+    DataTooOld::check(saved.applied.state.version())
+        .map_err(|error| StoreError::TooOld(dir.to_owned(), error))?;
 
     let gaps: Vec<String> = saved.lost.iter().map(describe_gap).collect();
     let mut lines = vec![

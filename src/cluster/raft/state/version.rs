@@ -15,7 +15,7 @@ use std::{
 };
 
 use compact_str::CompactString;
-use roster_model::{BinaryTooOld, ClusterVersion, Proposal};
+use roster_model::{BinaryTooOld, ClusterVersion, DataTooOld, Proposal};
 use roster_platform::durable;
 use roster_store::{DAMAGE_ADVICE, StoreError, blocking::off_thread, stored_key};
 use thiserror::Error;
@@ -42,16 +42,22 @@ pub enum VersionFileError {
     /// A newer release has written the data.
     #[error("cannot use {0}: {1}")]
     BinaryTooOld(PathBuf, BinaryTooOld),
+    /// A development build has written the data.
+    #[error("cannot use {0}: {1}")]
+    DataTooOld(PathBuf, DataTooOld),
     /// The store has a format that this binary does not read.
     #[error(transparent)]
     Format(StoreError),
 }
 
 /// Checks before a start or a recovery that this binary can use the Raft data in `dir`. Fails if
-/// the cluster version noted there cannot be read or is above `newest`, the newest that the binary
+/// the cluster version noted there cannot be read, is too old, or is above
+/// `newest`, the newest that the binary
 /// understands, or if the store has another format. Changes nothing.
 pub fn check_version(dir: &Path, newest: ClusterVersion) -> Result<(), VersionFileError> {
     let version = load(dir)?;
+    DataTooOld::check(version)
+        .map_err(|error| VersionFileError::DataTooOld(dir.to_owned(), error))?;
     BinaryTooOld::check(version, newest)
         .map_err(|error| VersionFileError::BinaryTooOld(dir.to_owned(), error))?;
 
