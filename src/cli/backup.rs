@@ -1,7 +1,6 @@
 //! The command `roster backup`.
 
 use std::{
-    collections::BTreeMap,
     fmt, fs,
     io::{self, Read},
     num::NonZeroUsize,
@@ -11,24 +10,18 @@ use std::{
 };
 
 use anyhow::{Context, bail, ensure};
-use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
 use roster_cluster::raft::{self, BackupContents};
-use roster_model::{CommittedValue, limits::BATCH_TIMEOUT, md5_of};
-use roster_ops::{names::nearest, restore::restore_stage};
+use roster_model::md5_of;
 use roster_platform::{
     durable::{self, UNFINISHED},
     files::create_directory,
     process::StopSignals,
 };
 use roster_process::terminal::{print, say, warn};
-use roster_schema::{
-    NoInput, RestoreAction, RestoreNamespaceRequest, RestoreNamespaceResponse, RestoredValue,
-    endpoints,
-};
+use roster_schema::{NoInput, endpoints};
 use roster_store::{encryption::KeyRing, read_snapshot, snapshot_key};
-use roster_wire::raft::{encode_value, encode_values};
 use tokio::time::Instant;
 
 use crate::{
@@ -38,12 +31,9 @@ use crate::{
     encryption::KeyFileArgs,
     failover::RequestEffect,
     failure::CommandError,
-    plan::PlanArgs,
-    printable, success_if,
+    restore::RestoreNamespaceArgs,
 };
 
-/// A request gets no further value once it has so many bytes.
-const REQUEST_BYTES: usize = 256 * 1024;
 /// Ends the name of a scheduled backup that has not proved good. Only the newest such file is kept.
 const UNCONFIRMED: &str = ".unconfirmed";
 /// The length of the hash that stands for the cluster in the name of a scheduled backup.
@@ -78,7 +68,8 @@ pub(super) enum BackupCommand {
     },
     /// Restore one namespace into a running cluster.
     ///
-    /// Entries that are not in the backup are kept.
+    /// Creates what is missing, except gray releases, and deletes nothing. Exits with 1 if it skips
+    /// a value that differs from the backup.
     RestoreNamespace(RestoreNamespaceArgs),
 }
 
@@ -104,27 +95,13 @@ pub(super) struct BackupArgs {
     target: ApiArgs,
 }
 
-#[derive(Args)]
-pub(super) struct RestoreNamespaceArgs {
-    /// The backup file.
-    file: PathBuf,
-    /// Namespace ID.
-    namespace: String,
-    #[command(flatten)]
-    keys: KeyFileArgs,
-    #[command(flatten)]
-    plan: PlanArgs,
-    #[command(flatten)]
-    target: ApiArgs,
-}
-
 /// Runs a subcommand of `roster backup`.
 pub(super) async fn run(command: BackupCommand) -> anyhow::Result<ExitCode> {
     match command {
         BackupCommand::Create(args) => save(args).await?,
         BackupCommand::Check { file, keys } => check(&file, &keys.load()?)?,
         BackupCommand::Restore { file, node } => restore(&file, &node).await?,
-        BackupCommand::RestoreNamespace(args) => return restore_namespace(args).await,
+        BackupCommand::RestoreNamespace(args) => return args.run().await,
     }
     Ok(ExitCode::SUCCESS)
 }
@@ -472,7 +449,7 @@ fn delete(files: &[PathBuf]) -> anyhow::Result<()> {
 }
 
 /// Warns somebody who has given a key file that no key vouches for this backup.
-fn warn_if_unencrypted(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
+pub(super) fn warn_if_unencrypted(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
     if keys.primary_id().is_some() && snapshot_key(file)?.is_none() {
         warn(format_args!(
             "{} is not encrypted, so anybody can read it or may have written it",
@@ -484,7 +461,7 @@ fn warn_if_unencrypted(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
 
 /// Fails if `file` is a zip, whose first byte would pass for the format of another release. A file
 /// that cannot be read is left to the caller.
-fn reject_zip(file: &Path) -> anyhow::Result<()> {
+pub(super) fn reject_zip(file: &Path) -> anyhow::Result<()> {
     let mut magic = [0; 2];
     let read = fs::File::open(file).and_then(|mut input| input.read_exact(&mut magic));
     ensure!(
@@ -510,125 +487,4 @@ fn check(file: &Path, keys: &KeyRing) -> anyhow::Result<()> {
         print(format_args!("encrypted with the key {key}"))?;
     }
     print(format_args!("{}", BackupContents::of(&state)))
-}
-
-/// Sends the values of one namespace from a backup to a running cluster, in batches. The exit code
-/// is a failure if any value has failed.
-async fn restore_namespace(args: RestoreNamespaceArgs) -> anyhow::Result<ExitCode> {
-    let values = read_namespace(&args.file, &args.keys.load()?, &args.namespace)?;
-    let endpoint = endpoints::RESTORE_NAMESPACE;
-    let mut requests = Vec::new();
-    let mut unsent = values.into_iter();
-    while let Some(batch) = next_batch(&mut unsent) {
-        requests.push(endpoint.request(&RestoreNamespaceRequest {
-            namespace: args.namespace.clone(),
-            content: BASE64_STANDARD.encode(encode_values(&batch)),
-            apply: true,
-        }));
-    }
-
-    let Some(requests) = args.plan.review(&args.target, requests).await? else {
-        return Ok(ExitCode::SUCCESS);
-    };
-
-    let mut restored = RestoreNamespaceResponse::default();
-    for request in requests {
-        let response = args
-            .target
-            .call_encoded(RequestEffect::LongChange, BATCH_TIMEOUT, endpoint, request)
-            .await
-            .context("the restore is not complete, and can be repeated")?;
-        restored.values.extend(response.values);
-    }
-
-    args.target.report(&restored, &describe(&restored.values))?;
-    Ok(success_if(
-        restored.values.iter().all(|value| value.error.is_none()),
-    ))
-}
-
-/// The id of the namespace in a backup whose id or display name is closest to `typed`.
-fn nearest_namespace(values: impl Iterator<Item = CommittedValue>, typed: &str) -> Option<String> {
-    let mut ids = BTreeMap::new();
-    for value in values {
-        if let CommittedValue::Namespace(namespace) = &value {
-            ids.insert(namespace.name.to_string(), namespace.id.to_string());
-        }
-        if let Some(id) = value.namespace() {
-            ids.insert(id.to_owned(), id.to_owned());
-        }
-    }
-    ids.get(nearest(typed, ids.keys())?).cloned()
-}
-
-/// Reads the values of a namespace from a backup, in the order in which they can be restored.
-fn read_namespace(
-    file: &Path,
-    keys: &KeyRing,
-    namespace: &str,
-) -> anyhow::Result<Vec<CommittedValue>> {
-    reject_zip(file)?;
-    let (state, _) = read_snapshot(file, keys)?;
-    warn_if_unencrypted(file, keys)?;
-
-    let mut values: Vec<CommittedValue> = state
-        .all_values()
-        .filter(|value| value.namespace() == Some(namespace))
-        .collect();
-    if values.is_empty()
-        && let Some(meant) = nearest_namespace(state.all_values(), namespace)
-    {
-        bail!("the backup has nothing of the namespace {namespace}. Did you mean {meant}?");
-    }
-    ensure!(
-        !values.is_empty(),
-        "the backup has nothing of the namespace {namespace}; `roster backup check` lists \
-         its namespaces"
-    );
-
-    values.sort_by_key(restore_stage);
-    Ok(values)
-}
-
-/// Takes the values for one request. `None` if there are no more.
-fn next_batch(values: &mut impl Iterator<Item = CommittedValue>) -> Option<Vec<CommittedValue>> {
-    let mut batch = Vec::new();
-    let mut bytes = 0;
-    while bytes < REQUEST_BYTES
-        && let Some(value) = values.next()
-    {
-        bytes += encode_value(&value).len();
-        batch.push(value);
-    }
-
-    if batch.is_empty() { None } else { Some(batch) }
-}
-
-/// Formats the result of a restore: a line for each value that differs, and a summary.
-fn describe(results: &[RestoredValue]) -> String {
-    let mut lines = Vec::new();
-    let mut failed = 0;
-    for result in results {
-        let name = printable(&result.name);
-        if let Some(error) = &result.error {
-            failed += 1;
-            lines.push(format!("FAILED   {name}: {}", printable(error)));
-            continue;
-        }
-        match result.action {
-            RestoreAction::Create => lines.push(format!("create   {name}")),
-            RestoreAction::Replace => lines.push(format!("replace  {name}")),
-            RestoreAction::Keep => {}
-        }
-    }
-
-    // So far there is one line for each value that differs or has failed.
-    let different = lines.len();
-    let total = results.len();
-    lines.push(format!(
-        "restored {} of {total} values; {failed} failed, and the others were the same",
-        different - failed
-    ));
-    lines.push("Values that are not in the backup stay.".into());
-    lines.join("\n")
 }

@@ -52,6 +52,7 @@ mod node_address;
 mod origins;
 mod plan;
 mod probe;
+mod restore;
 mod rotations;
 mod service;
 mod site;

@@ -41,7 +41,9 @@ pub(super) enum NamespaceCommand {
         #[command(flatten)]
         similar: AllowSimilar,
     },
-    /// Delete an empty, unused namespace.
+    /// Delete an unused namespace that has no configs and no instances.
+    ///
+    /// Its empty services are deleted too, with their settings. --dry-run lists them.
     #[command(visible_alias = "remove")]
     Delete {
         /// Namespace ID, as configured in clients.

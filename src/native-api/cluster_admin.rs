@@ -142,7 +142,7 @@ pub(crate) async fn confirm_backup(context: &Context, _: NoInput) -> ApiResult<C
 }
 
 /// `POST /roster/v1/namespaces/restore`: compares the values of one namespace from a backup with
-/// the cluster, and with `apply` writes those that differ. If a write fails, the restore stops
+/// the cluster, and with `apply` creates the missing ones. If a write fails, the restore stops
 /// there.
 pub(crate) async fn restore(
     context: &Context,
@@ -153,15 +153,17 @@ pub(crate) async fn restore(
         .map_err(bad_request)?;
     let values = decode_values(&encoded).map_err(bad_request)?;
 
-    let sender = batch_sender(context, "restored from a backup");
+    let mut sender = batch_sender(context, "restored from a backup");
+    sender.by.changeset_id = request.changeset_id;
     let api = &context.api;
     let (mut restore, proposals) = api
-        .prepare_restore(&sender, &request.namespace, values)
+        .prepare_restore(&sender, &request.namespace, values, request.overwrite)
         .await?;
     let change = Change {
         proposals,
         is_copy: true,
         is_restore: true,
+        unreverted: restore.skipped_changes(),
         ..Change::default()
     };
 

@@ -1,18 +1,23 @@
 //! Lists, creates and removes namespaces.
 
 use roster_api::http::{ApiError, ApiResult, context::Context};
+use roster_cluster::raft::GroupError;
+use roster_engine::node::NodeError;
 use roster_model::{
-    DEFAULT_NAMESPACE, Namespace, NamespaceOperation, ParamError, ParamName, Proposal, check_param,
-    limits,
+    DEFAULT_NAMESPACE, MetadataOperation, Namespace, NamespaceOperation, ParamError, ParamName,
+    Proposal, RegistryError, ServiceKey, check_param, limits,
 };
-use roster_ops::names::Presence;
 use roster_schema::{
     CHANGED, ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode,
     NamespaceEntry, NamespaceList, NoInput,
 };
 use uuid::Uuid;
 
-use crate::{not_blank, plans::Prepared, resolve};
+use crate::{
+    not_blank,
+    plans::{Prepared, propose_all},
+    resolve,
+};
 
 /// `GET /roster/v1/namespaces`: lists the namespaces in which the user may read something, the
 /// default one first.
@@ -79,8 +84,8 @@ pub(crate) async fn create(
     Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }
 
-/// `DELETE /roster/v1/namespaces?id=`: removes a namespace that is empty and unused. Any other
-/// would go on to exist, without its name.
+/// `DELETE /roster/v1/namespaces?id=`: removes an unused namespace without configs and instances,
+/// together with its empty services. Any other would go on to exist, without its name.
 pub(crate) async fn remove(
     context: &Context,
     params: DeleteNamespaceParams,
@@ -93,32 +98,62 @@ pub(crate) async fn remove(
             .because("the default namespace cannot be removed"));
     }
 
-    check_empty(context, &id)?;
-    if context.api.look_up_namespace_use(&id).await? == Presence::Found {
+    let services = empty_services(context, &id)?;
+    if context.api.is_namespace_in_use(&id).await? {
         return Err(ApiError::conflict(ErrorCode::NamespaceInUse).with("namespace", id));
     }
-    if !context.reader()?.namespaces()?.contains_key(&id) {
+    if services.is_empty() && !context.reader()?.namespaces()?.contains_key(&id) {
         // Only a permission of the sender names it.
         return Err(ApiError::not_found(ErrorCode::NamespaceNotFound).with("namespace", id));
     }
-    let proposal = Proposal::Namespace(NamespaceOperation::Delete(id));
-    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
+
+    // Each service is a change of its own, so the plan and the audit trail show its settings.
+    let mut proposals = Vec::new();
+    for service in services {
+        proposals.push(Proposal::Metadata(MetadataOperation::Remove { service }));
+    }
+    proposals.push(Proposal::Namespace(NamespaceOperation::Delete(id)));
+    Ok(Prepared::new(proposals, move |mut proposals| async move {
+        // The namespace goes last, so that it stays if an instance has registered meanwhile.
+        let namespace = Vec::from_iter(proposals.pop());
+        remove_services(context, proposals).await?;
+        propose_all(context, namespace).await?;
+        Ok(CHANGED)
+    }))
 }
 
-/// Fails if a namespace has configs or services.
-fn check_empty(context: &Context, id: &str) -> ApiResult<()> {
+/// The services of a namespace. Fails if it has configs, or a service with instances.
+fn empty_services(context: &Context, id: &str) -> ApiResult<Vec<ServiceKey>> {
     let reader = context.reader()?;
     let configs = reader.committed_configs()?.count_with_gray(id);
-    let services = reader
-        .complete()?
-        .services(Some(id))
-        .filter(|service| service.view().listed)
-        .count();
-    if configs == 0 && services == 0 {
-        return Ok(());
+
+    let mut empty = Vec::new();
+    let mut services_with_instances = 0;
+    for service in reader.complete()?.services(Some(id)) {
+        let view = service.view();
+        if view.instances > 0 {
+            services_with_instances += 1;
+        } else if view.listed {
+            empty.push(ServiceKey::clone(&service.key));
+        }
     }
-    Err(ApiError::conflict(ErrorCode::NamespaceNotEmpty)
-        .with("namespace", id)
-        .with("configs", configs)
-        .with("services", services))
+
+    if configs > 0 || services_with_instances > 0 {
+        return Err(ApiError::conflict(ErrorCode::NamespaceNotEmpty)
+            .with("namespace", id)
+            .with("configs", configs)
+            .with("services", services_with_instances));
+    }
+    Ok(empty)
+}
+
+/// Makes the `removals` of services. A service that has expired meanwhile is no error.
+async fn remove_services(context: &Context, removals: Vec<Proposal>) -> ApiResult<()> {
+    for result in context.writer().apply_all(removals).await? {
+        match result {
+            Ok(_) | Err(NodeError::Registry(RegistryError::NoService(_))) => {}
+            Err(rejection) => return Err(GroupError::Rejected(rejection).into()),
+        }
+    }
+    Ok(())
 }

@@ -76,6 +76,7 @@ pub(crate) async fn change(
     if resolve::is_strict(context)
         && let Some((_, view)) = context.api.service(&service)?
         && view.ephemeral
+        && !view.is_kind_open()
     {
         return Err(
             ApiError::conflict(ErrorCode::ServiceIsEphemeral).with("service", service.full_name())

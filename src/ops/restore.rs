@@ -1,21 +1,29 @@
 //! Restores values of one namespace from a backup into the running cluster.
 //!
 //! Each value becomes an ordinary proposal, so it is validated and pushed, and a config keeps its
-//! history. Nothing is deleted.
+//! history. Nothing is deleted, and an existing value is replaced only on request.
 
 use std::collections::BTreeMap;
 
 use roster_auth::{AuthError, Writer};
 use roster_cluster::raft::GroupError;
 use roster_engine::import::copy::proposal_for;
-use roster_model::{CommittedValue, HostPort, Override, Proposal, ServiceKey};
-use roster_schema::{RestoreAction, RestoredValue, StepPlan};
+use roster_model::{
+    Audience, CommittedValue, ConfigOperation, HostPort, Override, Precondition, Proposal,
+    ServiceKey,
+};
+use roster_schema::{PlanAction, PlannedChange, RestoreAction, RestoredValue, StepPlan};
 
 use crate::{
     Ops,
     configs::batch::{BatchError, BatchSender},
-    plan::NO_INSTANCES,
+    plan::{NO_INSTANCES, kind_and_name},
 };
+
+/// Why an existing value is skipped.
+const DIFFERS: &str = "it differs from the backup; --overwrite replaces it";
+/// Why a missing gray release is skipped. Somebody has stopped or promoted it, or its config.
+const NOT_RUNNING: &str = "a restore does not start gray releases";
 
 /// The sort key for a restore: namespaces, services, instances, and then the rest. Settings of
 /// clusters and overrides need their service, which an instance may create.
@@ -34,9 +42,15 @@ pub struct Restore {
     results: Vec<RestoredValue>,
     /// For each proposal: the index of its result, and its value.
     differing: Vec<(usize, CommittedValue)>,
+    skipped: Vec<PlannedChange>,
 }
 
 impl Restore {
+    /// The values that differ and stay as they are, for a plan.
+    pub fn skipped_changes(&self) -> Vec<PlannedChange> {
+        self.skipped.clone()
+    }
+
     /// Marks the values that the plan of the proposals rejects. They are then not proposed.
     pub fn note_rejections(&mut self, plan: StepPlan) {
         for ((index, _), change) in self.differing.iter().zip(plan.changes) {
@@ -51,14 +65,15 @@ impl Restore {
 }
 
 impl Ops {
-    /// Compares the values of a backup with the cluster, and returns a proposal for each that
-    /// differs. Fails if one is not of `namespace`. The caller must have checked that the sender is
-    /// an admin.
+    /// Compares the values of a backup with the cluster, and returns a proposal for each that is
+    /// missing, and with `overwrite` for each that differs. Fails if one is not of `namespace`. The
+    /// caller must have checked that the sender is an admin.
     pub async fn prepare_restore(
         &self,
         sender: &BatchSender,
         namespace: &str,
         mut values: Vec<CommittedValue>,
+        overwrite: bool,
     ) -> Result<(Restore, Vec<Proposal>), BatchError> {
         if values
             .iter()
@@ -75,21 +90,38 @@ impl Ops {
         let mut proposals = Vec::new();
         values.sort_by_key(restore_stage);
         for value in values {
-            let name = name_of(&value);
-            let action = match state.get(&value.key()) {
-                None => RestoreAction::Create,
-                Some(stored) if is_same(&stored, &value) => RestoreAction::Keep,
-                Some(_) => RestoreAction::Replace,
+            let (action, skip_reason) = match state.get(&value.key()) {
+                None if is_gray_release(&value) => (RestoreAction::Skip, Some(NOT_RUNNING)),
+                None => (RestoreAction::Create, None),
+                Some(stored) if is_same(&stored, &value) => (RestoreAction::Keep, None),
+                Some(_) if overwrite => (RestoreAction::Replace, None),
+                Some(_) => (RestoreAction::Skip, Some(DIFFERS)),
             };
-            if action != RestoreAction::Keep {
-                proposals.push(self.restoring(sender, value.clone(), action)?);
-                restore.differing.push((restore.results.len(), value));
-            }
-            restore.results.push(RestoredValue {
-                name,
+            let (kind, planned_name) =
+                kind_and_name(value.key()).expect("each value of a namespace has a plan");
+            let result = RestoredValue {
+                kind,
+                name: name_of(&value),
                 action,
+                skip_message: skip_reason.map(Into::into),
                 error: None,
-            });
+            };
+
+            match action {
+                RestoreAction::Create | RestoreAction::Replace => {
+                    proposals.push(self.restoring(sender, value.clone(), action)?);
+                    restore.differing.push((restore.results.len(), value));
+                }
+                RestoreAction::Skip => restore.skipped.push(PlannedChange {
+                    kind,
+                    name: planned_name,
+                    action: PlanAction::Skip,
+                    skip_message: result.skip_message.clone(),
+                    ..PlannedChange::default()
+                }),
+                RestoreAction::Keep => {}
+            }
+            restore.results.push(result);
         }
         Ok((restore, proposals))
     }
@@ -108,14 +140,23 @@ impl Ops {
 
         // The proposal depends on whether it creates the value or updates it.
         let exists = match &value {
-            // A service exists without settings too, and its settings may outlast it.
+            // A service exists without settings too, and its stored defaults may outlast it.
             CommittedValue::Service { service, .. } => self
                 .unfiltered_views()?
                 .find(service)
                 .is_some_and(|service| service.view().listed),
             _ => action == RestoreAction::Replace,
         };
-        Ok(proposal_for(value, exists).expect("each value of a namespace has a proposal"))
+        let mut proposal =
+            proposal_for(value, exists).expect("each value of a namespace has a proposal");
+
+        // A config that somebody creates meanwhile must not be replaced.
+        if action == RestoreAction::Create
+            && let Proposal::Config(ConfigOperation::Publish { expected, .. }) = &mut proposal
+        {
+            *expected = Precondition::Md5("".into());
+        }
+        Ok(proposal)
     }
 
     /// Makes the proposals of [`Ops::prepare_restore`]. A rejected value is reported in its result,
@@ -151,6 +192,10 @@ impl Ops {
     }
 }
 
+fn is_gray_release(value: &CommittedValue) -> bool {
+    matches!(value, CommittedValue::Config(config) if config.audience != Audience::All)
+}
+
 /// Whether two values are equal, apart from when and by whom they were written, so that a restore
 /// can skip the write.
 fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
@@ -166,6 +211,13 @@ fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
                 ..other.clone()
             }
         }
+        // The instances of an existing service decide its kind, so a restore cannot change that.
+        (
+            CommittedValue::Service { metadata: one, .. },
+            CommittedValue::Service {
+                metadata: other, ..
+            },
+        ) => one == other,
         _ => one == other,
     }
 }

@@ -7,7 +7,7 @@ use roster_model::{Millis, ProblemKind, RaftPart, RaftRole, Suffrage};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::{ClusterHealth, open_enum};
+use crate::{ClusterHealth, ValueKind, open_enum};
 
 /// The cluster as one node sees it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
@@ -349,7 +349,14 @@ pub struct RestoreNamespaceRequest {
     #[schemars(example = &"kA==")]
     #[schemars(extend("writeOnly" = true))]
     pub content: String,
-    /// Writes the values that differ. Without it, they are only compared.
+    /// Also replaces the values that differ. Without it, only missing values are created.
+    #[serde(default)]
+    pub overwrite: bool,
+    /// A random number that all requests of one restore share. Reverting one of them, or this
+    /// number, reverts the configs of them all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changeset_id: Option<u64>,
+    /// Writes the values. Without it, they are only compared.
     #[serde(default)]
     pub apply: bool,
 }
@@ -368,8 +375,11 @@ pub struct RestoreNamespaceResponse {
 pub enum RestoreAction {
     /// The cluster lacks the value.
     Create,
-    /// The cluster has another value.
+    /// The cluster has another value, and `overwrite` is set.
     Replace,
+    /// The cluster has another value, which stays, or the value is a gray release that is not
+    /// running.
+    Skip,
     /// The cluster has the same value.
     Keep,
 }
@@ -378,10 +388,15 @@ pub enum RestoreAction {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct RestoredValue {
+    /// What kind of value it is.
+    pub kind: ValueKind,
     /// Its kind and its name, such as `config DEFAULT_GROUP:orders.yaml`.
     pub name: String,
     /// What was done, or would be done.
     pub action: RestoreAction,
+    /// Why the value is skipped.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub skip_message: Option<String>,
     /// Why the action has failed, or would fail.
     pub error: Option<String>,
 }

@@ -50,7 +50,7 @@ pub static LIST_NAMESPACES: Endpoint<NoInput, NamespaceList> =
 pub static CREATE_NAMESPACE: Endpoint<CreateNamespaceRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/namespaces");
 
-/// Deletes a namespace that is empty and unused.
+/// Deletes an unused namespace without configs and instances, and its empty services.
 pub static DELETE_NAMESPACE: Endpoint<DeleteNamespaceParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/namespaces");
 

@@ -122,7 +122,7 @@ pub enum ErrorCode {
     NamespaceExists,
     /// Nobody created the `namespace`, and no client uses it.
     NamespaceNotFound,
-    /// The `namespace` still has so many `configs` and `services`.
+    /// The `namespace` still has so many `configs`, and `services` with instances.
     NamespaceNotEmpty,
     /// Clients still subscribe or listen in the `namespace`.
     NamespaceInUse,

@@ -139,7 +139,7 @@ pub struct PlannedChange {
     pub action: PlanAction,
     /// Why the change would be rejected, in English.
     pub rejection_message: Option<String>,
-    /// Why the config would be skipped, such as a change since the request that is reverted.
+    /// Why the value would be skipped, such as a change since the request that is reverted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub skip_message: Option<String>,
     /// The attributes that would change.
@@ -203,7 +203,7 @@ pub enum PlanAction {
     /// The value stays as it is.
     #[default]
     Keep,
-    /// The value stays, although an import or a revert has another one for it.
+    /// The value stays, although an import, a restore or a revert has another one for it.
     Skip,
 }
 

@@ -278,7 +278,7 @@ settings! {
     /// Bridge the Services with the label roster/bridge=true in these Kubernetes namespaces; * for
     /// all. pay=prod+test maps one to namespaces of Roster [default: none]
     kubernetes_namespaces: OptionalSetting<KubernetesScope> = OptionalSetting(None);
-    /// Remove a service from lists after it had no instances for this long [default: 1m]
+    /// Remove a service without settings after it had no instances for this long [default: 1m]
     empty_service_retention: DurationSetting = DurationSetting(Duration::from_secs(60));
     /// After a push, wait this long and send all further changes of the service as one push; Nacos
     /// waits 500ms [default: 100ms]

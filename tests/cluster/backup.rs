@@ -17,8 +17,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::support::{
     Cluster, DEADLINE, Launch, Node, NodeProcess, Ports, RunningNode, SHORT_ELECTION_TIMEOUT,
     SHORT_WRITE_TIMEOUT, WriteOutcome, all_show, config, eventually, group, leader, metric, path,
-    publish_with_retries, put, put_done, roster, run_backup, run_cluster, same_state, until,
-    voters,
+    publish_with_retries, put, put_done, roster, run_at, run_backup, run_cluster, same_state,
+    until, voters,
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -450,7 +450,7 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     change_shop(&node).await;
 
     // The preview changes nothing.
-    let preview = restore_shop(&node, &file, &["--dry-run"]).expect("compares");
+    let preview = restore_shop(&node, &file, &["--overwrite", "--dry-run"]).expect("compares");
     for line in [
         "replace  config shop:g:changed",
         "create   config shop:g:deleted",
@@ -463,7 +463,7 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     assert_eq!(config(&node, "deleted&tenant=shop").await.0, 404);
 
     // The restore changes only what the backup has.
-    restore_shop(&node, &file, &[]).expect("restores");
+    restore_shop(&node, &file, &["--overwrite"]).expect("restores");
 
     for (name, content) in [
         ("changed&tenant=shop", "old"),
@@ -476,7 +476,8 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     let hosts = node.instances("db&namespace=shop").await.expect("answers");
     assert_eq!(hosts[0]["weight"], 7.0);
 
-    let preview = restore_shop(&node, &file, &["--dry-run"]).expect("compares");
+    restore_shop(&node, &file, &[]).expect("nothing differs");
+    let preview = restore_shop(&node, &file, &["--overwrite", "--dry-run"]).expect("compares");
     let empty_plan = "Plan: 0 to create, 0 to replace, 0 to remove";
     assert!(preview.contains(empty_plan), "{preview}");
 
@@ -484,6 +485,91 @@ async fn a_namespace_is_restored_into_the_running_cluster_after_a_preview() {
     flip_bit(&file, fastrand::u64(..)).expect("a file");
     run_backup(&["check", path(&file)]).expect_err("is damaged");
     restore_shop(&node, &file, &[]).expect_err("is damaged");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_keeps_later_changes_and_starts_no_gray_release() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = NodeProcess::start_in(dir.path().join("data"), None);
+    let file = dir.path().join("backup");
+    fill_shop(&node).await;
+    run_at(
+        &node,
+        "config set same trial -n shop --group g --gray-tag blue",
+    );
+    run_backup(&["create", path(&file), "--server", &node.address]).expect("copies");
+    change_shop(&node).await;
+    run_at(
+        &node,
+        "config gray stop same -n shop --group g --gray-tag blue",
+    );
+
+    let preview = restore_shop(&node, &file, &["--dry-run"]).expect("compares");
+    let said = restore_shop(&node, &file, &[]).expect_err("skips what differs");
+
+    assert_eq!(config(&node, "deleted&tenant=shop").await.1, "old");
+    assert_eq!(config(&node, "changed&tenant=shop").await.1, "new");
+    assert!(
+        preview.contains("skip     config shop:g:changed"),
+        "{preview}"
+    );
+    for line in [
+        "create   config g:deleted",
+        "skip     config g:changed: it differs",
+        "skip     config g:same tag_blue: a restore does not start gray releases",
+        "roster audit --operation restoreNamespace -n shop",
+    ] {
+        assert!(said.contains(line), "{said}");
+    }
+    let audit = run_at(&node, "audit --operation restoreNamespace -n shop");
+    assert!(audit.contains("naming/db 127.0.0.9:1"), "{audit}");
+
+    restore_shop(&node, &file, &["--overwrite"]).expect_err("skips the gray release");
+    assert_eq!(config(&node, "changed&tenant=shop").await.1, "old");
+    assert_ne!(config(&node, "same&tenant=shop&tag=blue").await.1, "trial");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn named_configs_are_restored_with_all_attributes_and_can_be_reverted() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = NodeProcess::start_in(dir.path().join("data"), None);
+    let file = dir.path().join("backup");
+    fill_shop(&node).await;
+    let attributes = "type=yaml&desc=d&appName=a&config_tags=t&use=u&effect=e&schema=s\
+                      &encryptedDataKey=k";
+    publish_with_retries(&node, &format!("deleted&tenant=shop&{attributes}"), "old").await;
+    let show = async || {
+        let target = "/nacos/v1/cs/configs?show=all&group=g&dataId=deleted&tenant=shop";
+        let shown = node.get(target).await;
+        let names = "type desc appName configTags use effect schema encryptedDataKey".split(' ');
+        Vec::from_iter(names.map(|name| shown[name].clone()))
+    };
+    let expected = ["yaml", "d", "a", "t", "u", "e", "s", "k"];
+    assert_eq!(show().await, expected);
+    run_backup(&["create", path(&file), "--server", &node.address]).expect("copies");
+    change_shop(&node).await;
+
+    let said = restore_shop(&node, &file, &["deleted", "g/chagned"]).expect_err("has a typo");
+    assert!(said.contains("Did you mean g/changed?"), "{said}");
+    assert_eq!(config(&node, "deleted&tenant=shop").await.0, 404);
+
+    let options = ["deleted", "g/changed", "--overwrite"];
+    let said = restore_shop(&node, &file, &options).expect("restores");
+    assert!(said.contains("restored 2 of 2 values"), "{said}");
+    assert_eq!(config(&node, "changed&tenant=shop").await.1, "old");
+    assert_eq!(show().await, expected);
+
+    let mut lines = said.lines();
+    let revert = lines.find_map(|line| line.strip_prefix("to revert: roster "));
+    run_at(&node, revert.expect("a command"));
+    assert_eq!(config(&node, "changed&tenant=shop").await.1, "new");
+    assert_eq!(config(&node, "deleted&tenant=shop").await.0, 404);
+
+    // A service comes with its instances and their overrides.
+    restore_shop(&node, &file, &["db"]).expect("restores");
+    let hosts = node.instances("db&namespace=shop").await.expect("answers");
+    assert_eq!(hosts[0]["weight"], 7.0);
+    assert_eq!(config(&node, "deleted&tenant=shop").await.0, 404);
 }
 
 /// Fills the namespace `shop`, and adds one config outside of it.

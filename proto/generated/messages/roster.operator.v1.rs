@@ -439,6 +439,9 @@ pub struct LookupRequest {
     pub ip: ::core::option::Option<::prost::alloc::string::String>,
     #[prost(uint32, tag = "5")]
     pub port: u32,
+    /// For a namespace: services without instances or subscribers do not count.
+    #[prost(bool, tag = "6")]
+    pub ignores_empty_services: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LookupAnswer {

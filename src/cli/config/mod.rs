@@ -5,7 +5,7 @@
 mod archive;
 mod directory;
 mod listeners;
-mod revert;
+pub(crate) mod revert;
 mod sql_dump;
 
 use std::{

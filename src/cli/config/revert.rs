@@ -27,14 +27,14 @@ pub(crate) struct RevertArgs {
 
 /// A new id for all requests of one apply or import. Unlike a request id, it is known even if no
 /// request is answered.
-pub(super) fn new_changeset_id() -> anyhow::Result<u64> {
+pub(crate) fn new_changeset_id() -> anyhow::Result<u64> {
     let random = getrandom::u64().map_err(|error| anyhow!("cannot get a random id: {error}"))?;
     // JavaScript and jq round numbers with more than 53 bits.
     Ok(random >> 12)
 }
 
 /// Says how to revert the apply or import with this request id or changeset id.
-pub(super) fn revert_hint(namespace: &str, id: u64) -> String {
+pub(crate) fn revert_hint(namespace: &str, id: u64) -> String {
     format!("to revert: roster config revert {id} -n {namespace}")
 }
 

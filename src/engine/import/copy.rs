@@ -111,11 +111,11 @@ pub fn plan_copy(
         return Err(CopyConflict::Admin);
     }
 
-    // A change in Roster is a conflict. But the metadata of a service or cluster expires by itself
-    // while the service is empty.
-    let has_expired =
+    // A change in Roster is a conflict. But a service that was deleted here returns with its
+    // imported instances, and then needs its settings again.
+    let is_deleted_service =
         ours.is_none() && matches!(key, CommittedKey::Service(_) | CommittedKey::Cluster(..));
-    let is_changed_here = our_digest != base_digest && !has_expired;
+    let is_changed_here = our_digest != base_digest && !is_deleted_service;
     if is_changed_here && !overwrite {
         return Err(match our_digest {
             Some(_) => CopyConflict::Different,
@@ -221,8 +221,8 @@ pub fn proposal_for(value: CommittedValue, exists: bool) -> Option<Proposal> {
 }
 
 /// The proposal that removes the value with this key. `by` is the author if it is a config. `None`
-/// for the kinds that a migration never removes, such as overrides and the settings of services,
-/// which expire by themselves.
+/// for the kinds that a migration never removes, such as overrides, which expire by themselves, and
+/// the settings of services, which Nacos drops as soon as a service is empty.
 fn removing(key: CommittedKey, by: ChangedBy) -> Option<Proposal> {
     Some(match key {
         CommittedKey::Instance(service, ip, port) => {

@@ -43,6 +43,9 @@ pub(super) fn check_command(
     command.limits = Some(configs.quotas().storage_limits(namespace));
     if !command.is_restore {
         registry.check_persistent_quota(change)?;
+    } else if let Proposal::Metadata(MetadataOperation::UpdateCluster { .. }) = change {
+        // A backup may have nothing of a service but its health check, which then creates it.
+        return Ok(true);
     }
     registry.validate(change)
 }

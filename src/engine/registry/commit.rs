@@ -85,6 +85,13 @@ impl ServiceCommit<'_> {
         }
     }
 
+    /// Lets the next instance of an empty service decide its kind. Until then it counts as
+    /// ephemeral, so that nodes agree even if they have not seen its last instances.
+    pub(super) fn forget_kind(&mut self) {
+        self.set_ephemeral(true);
+        self.view.takes_any_kind = true;
+    }
+
     /// Makes a listed service ephemeral or persistent. For watchers, a service that changes its
     /// kind disappears and appears again.
     fn set_ephemeral(&mut self, is_ephemeral: bool) {

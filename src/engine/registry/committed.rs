@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use roster_model::{
-    ClientId, CommittedChange, CommittedKey, CommittedValue, HybridTime, Instance, Publication,
-    Published, ServiceKey, ServiceMetadata,
+    Cause, ClientId, ClusterMetadata, CommittedChange, CommittedKey, CommittedValue, HybridTime,
+    Instance, Publication, Published, ServiceKey, ServiceMetadata,
 };
 
 use crate::registry::{
@@ -36,7 +36,10 @@ impl Registry {
                 metadata,
             }) => {
                 let number = self.find_or_create(&service);
-                self.ensure_listed(number, ephemeral);
+                if self.ensure_listed(number, ephemeral) && *self.cause() == Cause::Loaded {
+                    // The service may have had instances of the other kind since it was stored.
+                    self.service(number).lock().takes_any_kind = true;
+                }
                 self.edit_settings(number, &CommittedKey::Service(service), |_, record| {
                     record.metadata = metadata;
                 });
@@ -48,6 +51,12 @@ impl Registry {
                 metadata,
             }) => {
                 let number = self.find_or_create(&service);
+                // Health checks are for persistent instances, but the kind is not stored.
+                let ephemeral = false;
+                if metadata != ClusterMetadata::default() && self.ensure_listed(number, ephemeral) {
+                    self.service(number).lock().takes_any_kind = true;
+                }
+
                 let key = CommittedKey::Cluster(service, cluster.clone());
                 self.edit_settings(number, &key, |_, record| {
                     record.clusters.insert(cluster, Arc::new(metadata));
@@ -117,15 +126,16 @@ impl Registry {
     }
 
     /// Lists a service as ephemeral or persistent, unless it is listed already. An unlisted service
-    /// has no instances, so this also schedules its expiry.
-    pub(super) fn ensure_listed(&mut self, number: ServiceNo, ephemeral: bool) {
+    /// has no instances, so this also schedules its expiry. Returns whether it was unlisted.
+    pub(super) fn ensure_listed(&mut self, number: ServiceNo, ephemeral: bool) -> bool {
         if self.service(number).lock().listed {
-            return;
+            return false;
         }
         self.service(number).lock().ephemeral = ephemeral;
         self.commit(number, |commit| commit.set_listed(true));
         let expiry = self.now + self.limits.empty_service_retention;
         self.empty_services.add(number, (), expiry);
+        true
     }
 
     /// Stores a persistent instance as the publication of a client that is named after its IP and
@@ -198,8 +208,8 @@ impl Registry {
     }
 
     /// Removes the service settings, cluster settings, override or drain mark that `key` names.
-    /// Removing the service settings also unlists an empty service. A service that nothing uses any
-    /// more is dropped.
+    /// Removing the service settings also unlists an empty service, unless its clusters have
+    /// settings. A service that nothing uses any more is dropped.
     fn unset(&mut self, key: &CommittedKey) {
         let Some(number) = key.service().and_then(|service| self.find(service)) else {
             return;
@@ -215,7 +225,9 @@ impl Registry {
             self.service(number).lock().record = None;
             self.services_with_settings.remove(&number);
         }
-        if matches!(key, CommittedKey::Service(_)) && self.empty_services.remove(number).is_some() {
+        let is_deleted =
+            matches!(key, CommittedKey::Service(_)) && !self.service(number).lock().has_settings();
+        if is_deleted && self.empty_services.remove(number).is_some() {
             self.commit(number, |commit| commit.set_listed(false));
         }
         self.forget_if_unused(number);

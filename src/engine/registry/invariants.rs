@@ -144,6 +144,7 @@ impl Registry {
             let empty = view.publications.is_empty();
             let expires = self.empty_services.get(number).is_some();
             assert!(view.listed || empty, "{key} has publishers and is listed");
+            assert!(view.listed || !view.has_settings(), "{key} can be deleted");
             assert!(!view.is_unused(), "{key} is of use to somebody");
             assert_eq!(expires, view.listed && empty, "{key} expires");
 

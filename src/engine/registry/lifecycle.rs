@@ -70,7 +70,7 @@ impl Registry {
             self.commit(number, |_| ());
         }
 
-        // Services that have been empty for long enough leave the lists.
+        // Services that have been empty for long enough leave the lists, unless they have settings.
         for _ in 0..limits::EXPIRED_PER_POLL {
             let Some((number, ())) = self.empty_services.pop_due(self.now) else {
                 break;
@@ -78,14 +78,18 @@ impl Registry {
             // Gateways delete the route of a service that a node does not name.
             let may_be_incomplete = self.incomplete_services.contains(&number)
                 || (self.is_cut_off && self.service(number).lock().has_timed_out);
-            if may_be_incomplete {
+            let has_settings = self.service(number).lock().has_settings();
+            if has_settings && !may_be_incomplete {
+                self.commit(number, |commit| commit.forget_kind());
+            }
+            if has_settings || may_be_incomplete {
                 let next_check = self.now + self.limits.empty_service_retention.max(1_000);
                 self.empty_services.add(number, (), next_check);
                 continue;
             }
 
             self.commit(number, |commit| commit.set_listed(false));
-            // What operators set on the service expires later, counting from now.
+            // The stored defaults of the service expire later, counting from now.
             if let Some(record) = &mut self.service(number).lock().record {
                 Arc::make_mut(record).idle_since = self.now;
             }

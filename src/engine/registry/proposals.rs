@@ -36,7 +36,6 @@ impl Registry {
             Proposal::Instance(PersistentOperation::Register { service, .. }) => {
                 if let Some(number) = self.listed(service) {
                     let view = self.service(number).lock();
-                    // A service whose last instances were all imported takes either kind.
                     if view.ephemeral && !view.takes_any_kind {
                         return Err(RegistryError::IsEphemeral(service.clone()));
                     }
@@ -133,10 +132,10 @@ impl Registry {
             .filter(|number| self.service(*number).lock().listed)
     }
 
-    /// Scans one batch of services after `after` for expired settings: those of instances and
-    /// services that have been gone for a while. Removes nothing, because that must go through
-    /// Raft. Returns their keys, and the service to continue from, which is `None` once a batch is
-    /// empty.
+    /// Scans one batch of services after `after` for expired values: the overrides of instances,
+    /// and the stored defaults of services, that have been gone for a while. Removes nothing,
+    /// because that must go through Raft. Returns their keys, and the service to continue from,
+    /// which is `None` once a batch is empty.
     pub(crate) fn find_expired(
         &self,
         now: Tick,

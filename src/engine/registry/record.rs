@@ -23,8 +23,8 @@ const OVERRIDE_EXPIRY: Millis = 60_000;
 /// What operators set on a service, its clusters and its instances. Most services have no record.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceRecord {
-    /// When the record was created or its service last became unlisted. The record of an unlisted
-    /// service expires counting from this time.
+    /// When the record was created or its service last became unlisted. The stored defaults of an
+    /// unlisted service expire counting from this time.
     pub(super) idle_since: Tick,
     pub(super) metadata: ServiceMetadata,
     /// Shared, because each change copies a record that readers still have.
@@ -81,6 +81,14 @@ impl ServiceRecord {
             && self.metadata == ServiceMetadata::default()
     }
 
+    /// Whether the service or one of its clusters has settings other than the defaults. Overrides
+    /// of instances do not count.
+    fn has_settings(&self) -> bool {
+        let default = ClusterMetadata::default();
+        self.metadata != ServiceMetadata::default()
+            || self.clusters.values().any(|cluster| **cluster != default)
+    }
+
     /// What the setting `key` adds to the state hash of the service. Zero if it is not set.
     pub(super) fn hash(&self, key: &CommittedKey) -> u64 {
         let encoded = match key {
@@ -111,8 +119,8 @@ impl ServiceRecord {
     }
 
     /// Appends the keys of expired settings to `keys`: overrides and drains of instances that have
-    /// been absent for [`OVERRIDE_EXPIRY`], and, if the service is `idle`, the settings of the
-    /// service and its clusters.
+    /// been absent for [`OVERRIDE_EXPIRY`], and, if the service is `idle`, what is stored for
+    /// the service and its clusters. An idle service is unlisted, so these are only defaults.
     pub(super) fn find_expired(
         &self,
         service: &ServiceKey,
@@ -179,6 +187,14 @@ impl ServiceRecord {
 }
 
 impl ServiceView {
+    /// Whether somebody has configured the service or one of its clusters. It then stays listed
+    /// without instances, until somebody deletes it.
+    pub(super) fn has_settings(&self) -> bool {
+        self.record
+            .as_deref()
+            .is_some_and(ServiceRecord::has_settings)
+    }
+
     /// What an operator set on an instance, including a drain.
     pub(super) fn override_of(&self, instance: &Instance) -> Option<&OverrideEntry> {
         self.record

@@ -240,6 +240,7 @@ pub struct ServiceView {
     pub(super) imports: u32,
     pub(super) site_imports: u32,
     /// Whether lists of services show it: from its first instance until it had none for a while.
+    /// A service with settings is always listed.
     pub listed: bool,
     /// Whether its instances are ephemeral.
     pub ephemeral: bool,
@@ -250,7 +251,7 @@ pub struct ServiceView {
     /// began. That ends 15 minutes into the cut.
     pub is_incomplete: bool,
     /// Whether the next direct registration decides `ephemeral`, because the last instances were
-    /// all imported.
+    /// all imported, or because only its settings have kept the service.
     pub(super) takes_any_kind: bool,
     /// The greatest stamp of its lists so far.
     stamp: Millis,
@@ -393,6 +394,11 @@ impl ServiceView {
                 self.ephemeral || self.takes_any_kind
             }
         }
+    }
+
+    /// Whether the service is empty, and its next instance may be ephemeral or persistent.
+    pub fn is_kind_open(&self) -> bool {
+        self.takes_any_kind && self.instances == 0
     }
 
     /// Whether the service can be removed: it is unlisted, and has no settings, publications or

@@ -50,7 +50,10 @@ impl DirectService {
     /// The changes that add an address, and create the service if necessary.
     pub(super) fn add(&self, address: &HostAndPort) -> Result<Vec<Proposal>, AiError> {
         let addresses = self.addresses();
-        let is_ephemeral = self.view.as_ref().is_some_and(|view| view.ephemeral);
+        let is_ephemeral = self
+            .view
+            .as_ref()
+            .is_some_and(|view| view.ephemeral && !view.is_kind_open());
         if is_ephemeral || !(self.is_owned() || addresses.is_empty()) {
             return Err(AiError::Conflict(format!(
                 "the service {} is in use, so it cannot have a DIRECT endpoint; remove the \

@@ -59,11 +59,7 @@ impl Ops {
         if id == DEFAULT_NAMESPACE || self.has_namespace(id)? {
             return Ok(Presence::Found);
         }
-        self.look_up_namespace_use(id).await
-    }
 
-    /// Whether a namespace has a service, a config, a subscriber or a listener at any node.
-    pub async fn look_up_namespace_use(&self, id: &str) -> Result<Presence, NodeError> {
         let request = LookupRequest {
             namespace: id.into(),
             ..LookupRequest::default()
@@ -72,6 +68,18 @@ impl Ops {
             Presence::OnlyAt(_) => Ok(Presence::Found),
             presence => Ok(presence),
         }
+    }
+
+    /// Whether a namespace has an instance, a config, a subscriber or a listener at any node. This
+    /// waits a moment for a deregistration that has not reached all nodes yet.
+    pub async fn is_namespace_in_use(&self, id: &str) -> Result<bool, NodeError> {
+        let request = LookupRequest {
+            namespace: id.into(),
+            ignores_empty_services: true,
+            ..LookupRequest::default()
+        };
+        let presence = self.look_up_until_replicated(&request).await?;
+        Ok(!matches!(presence, Presence::Missing(_)))
     }
 
     /// Whether a service exists, or with `address` an instance of it. While the nodes disagree, a
@@ -87,6 +95,7 @@ impl Ops {
             service: service.name.to_string(),
             ip: address.map(|(ip, _)| ip.to_owned()),
             port: address.map_or(0, |(_, port)| port.into()),
+            ..LookupRequest::default()
         };
         self.look_up_until_replicated(&request).await
     }
@@ -155,7 +164,9 @@ impl Ops {
                 || views.listeners.has_namespace(namespace)
                 || views.services(Some(namespace)).any(|service| {
                     let view = service.view();
-                    view.listed || !view.subscribers.is_empty()
+                    (view.listed && !request.ignores_empty_services)
+                        || view.instances > 0
+                        || !view.subscribers.is_empty()
                 }));
         }
 

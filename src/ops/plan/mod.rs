@@ -59,7 +59,8 @@ pub struct Change {
     pub is_restore: bool,
     /// Whether the contents are known to be meant for their namespace, however many they are.
     pub is_namespace_confirmed: bool,
-    /// The configs that a revert leaves as they are. The sender must be allowed to read them.
+    /// The values that a revert or a restore leaves as they are. The sender must be allowed to read
+    /// them.
     pub unreverted: Vec<PlannedChange>,
     /// Whether a revert may miss configs, because the records of its request are incomplete.
     pub is_incomplete_revert: bool,
@@ -98,6 +99,11 @@ pub fn may_see(principal: &Principal, target: &AccessTarget) -> bool {
         AccessTarget::Services(_) => principal.filter(OperationId::Subscribe, target).is_some(),
         _ => true,
     }
+}
+
+/// The kind and the name that a plan shows for a value. `None` for the kinds that have no plans.
+pub(crate) fn kind_and_name(key: CommittedKey) -> Option<(ValueKind, String)> {
+    Subject::of_key(key).map(|subject| subject.kind_and_name())
 }
 
 /// Builds a plan step by step. Its methods may take too long for a worker of the runtime.

@@ -75,6 +75,7 @@ fn meaning(command: &str, argument: &str) -> Option<Meaning> {
         (_, "gray_tag") => Reference("blue", "bleu"),
         (_, "revision" | "base_revision" | "from" | "to") => Reference("REVISION", "99999"),
         ("config apply", "force_conflicts") => Reference("", "SHOP/missing"),
+        ("backup restore-namespace", "names") => Reference("", "SHOP/missing"),
         (_, "request_id") => Reference("REQUEST", "99999"),
         ("config set", "file") => Reference("draft", "missing"),
         ("config import", "file") => Reference("all.zip", "missing"),

@@ -200,7 +200,10 @@ const CONFIG_MISTAKES: &[(&str, &str)] = &[
 /// Namespaces that resemble another one, or that must stay.
 const NAMESPACE_MISTAKES: &[(&str, &str)] = &[
     ("namespace create prdo", "mean prod"),
-    ("namespace delete prod", "configs: 1, services: 1"),
+    (
+        "namespace delete prod",
+        "configs: 1, services with instances: 1",
+    ),
     ("namespace delete public", "default namespace"),
     ("namespace create live", "the id of \"live\""),
     ("namespace create other --name live", "the id of \"live\""),

@@ -1,4 +1,5 @@
-//! Removes settings that nobody needs any more.
+//! Removes the overrides of instances that are gone, and what is stored of expired services. The
+//! settings of a service never expire.
 //!
 //! The leader looks for them and proposes to remove each with the fingerprint that it has at that
 //! moment. If somebody changes a setting before the proposal is applied, the fingerprint differs
@@ -14,7 +15,9 @@ use roster_engine::{
     node::{Input, Reply},
     registry::ServiceNo,
 };
-use roster_model::{CommittedKey, CommittedValue, ExpiredValue, Proposal};
+use roster_model::{
+    ClusterMetadata, CommittedKey, CommittedValue, ExpiredValue, Proposal, ServiceMetadata,
+};
 use tokio::time::Instant;
 
 use crate::raft::group::{Group, RunningRaft};
@@ -95,7 +98,10 @@ impl Group {
             }
             let mut expired = Vec::new();
             for key in keys {
-                if let Some(was) = state.fingerprint(&key) {
+                // Somebody may have configured the service since the scan.
+                if !state.get(&key).is_some_and(|value| is_configured(&value))
+                    && let Some(was) = state.fingerprint(&key)
+                {
                     expired.push(ExpiredValue { key, was });
                 }
             }
@@ -130,5 +136,14 @@ impl Group {
             Ok(Reply::Expired(keys, next)) => (keys, next),
             _ => (Vec::new(), None),
         }
+    }
+}
+
+/// Whether a value has settings of a service or a cluster that are not the defaults.
+fn is_configured(value: &CommittedValue) -> bool {
+    match value {
+        CommittedValue::Service { metadata, .. } => *metadata != ServiceMetadata::default(),
+        CommittedValue::Cluster { metadata, .. } => *metadata != ClusterMetadata::default(),
+        _ => false,
     }
 }

@@ -2,8 +2,8 @@
 //! with their service.
 
 use roster_model::{
-    Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, Instance, Metadata,
-    MetadataOperation, Published, RegistryError, ServiceMetadata,
+    Address, Amended, AmendedMetadata, Amendment, Cause, ClusterMetadata, HealthChecker, Instance,
+    Metadata, MetadataOperation, PersistentOperation, Published, RegistryError, ServiceMetadata,
 };
 
 use super::*;
@@ -221,28 +221,134 @@ fn a_service_takes_instances_of_its_kind_only_and_is_not_removed_with_them() {
     );
 }
 
+/// An HTTP check for the default cluster of the service `s`.
+fn http_check() -> MetadataOperation {
+    MetadataOperation::HealthCheck {
+        service: key("s"),
+        cluster: "DEFAULT".into(),
+        metadata: ClusterMetadata {
+            checker: HealthChecker::Http {
+                path: "/health".into(),
+                headers: "".into(),
+                expected_response_code: 200,
+            },
+            ..ClusterMetadata::default()
+        },
+    }
+}
+
+fn protect(threshold: Option<f64>) -> MetadataOperation {
+    let service = key("s");
+    MetadataOperation::Protect { service, threshold }
+}
+
+impl Checked {
+    fn pass_minutes(&mut self, minutes: usize) {
+        for _ in 0..minutes {
+            self.pass(MINUTE);
+        }
+    }
+}
+
 #[test]
-fn settings_outlive_their_unlisted_service_for_a_while() {
-    for (away, threshold) in [(2 * MINUTE - 1, Some(0.5)), (2 * MINUTE, None)] {
+fn settings_stay_until_their_service_is_deleted_but_overrides_expire() {
+    for setting in [protect(Some(0.5)), http_check()] {
         let mut registry = Checked::new();
         registry.connect("a");
-        let metadata = with_threshold(0.5);
-        registry
-            .operate(MetadataOperation::Create {
-                service: key("s"),
-                ephemeral: true,
-                metadata,
-            })
-            .expect("new");
-        registry.pass(MINUTE);
-        assert_eq!(registry.detail(&key("s")), None, "unlisted");
-        registry.pass(away - MINUTE);
         registry.register("a", "s", one(1));
-        let detail = registry.detail(&key("s")).expect("listed again");
+        registry.operate(setting).expect("exists");
+        registry.set(1, 7.0, ENABLED, AmendedMetadata::Keep);
+        let configured = registry.detail(&key("s"));
+
+        registry.disconnect("a");
+        registry.pass_minutes(10);
+        assert!(registry.detail(&key("s")).is_some(), "still listed");
+
+        registry.connect("a");
+        registry.register("a", "s", one(1));
+        assert_eq!(registry.detail(&key("s")), configured);
+        assert_eq!(registry.shown(1).weight, 1.0);
+
+        registry.disconnect("a");
+        registry.pass_minutes(10);
+        let remove = MetadataOperation::Remove { service: key("s") };
+        registry.operate(remove).expect("empty");
+        assert_eq!(registry.registry.find(&key("s")), None, "nothing is left");
+    }
+}
+
+#[test]
+fn an_empty_service_expires_once_its_last_setting_is_reset() {
+    let mut registry = Checked::new();
+    registry.operate(protect(Some(0.5))).expect("creates it");
+    registry.pass_minutes(10);
+
+    registry.operate(protect(None)).expect("exists");
+    registry.pass_minutes(2);
+
+    assert_eq!(registry.registry.find(&key("s")), None);
+}
+
+#[test]
+fn a_service_that_only_its_settings_keep_takes_either_kind() {
+    for ephemeral in [false, true] {
+        let mut registry = Checked::new();
+        let create = MetadataOperation::Create {
+            service: key("s"),
+            ephemeral,
+            metadata: with_threshold(0.5),
+        };
+        registry.operate(create).expect("new");
+        registry.pass(MINUTE);
+
+        if ephemeral {
+            let register = PersistentOperation::Register {
+                service: key("s"),
+                instance: Box::new(instance(1)),
+            };
+            let registered = registry.propose(Proposal::Instance(register));
+            registered.expect("takes a persistent instance");
+        } else {
+            registry.connect("a");
+            registry.register("a", "s", one(1));
+        }
+
+        let detail = registry.detail(&key("s")).expect("listed");
+        assert_eq!(detail.ephemeral, !ephemeral);
+        assert_eq!(detail.metadata, with_threshold(0.5));
+    }
+}
+
+#[test]
+fn a_restarted_node_agrees_on_a_service_that_only_its_settings_keep() {
+    let create = MetadataOperation::Create {
+        service: key("s"),
+        ephemeral: false,
+        metadata: with_threshold(0.5),
+    };
+    for setting in [create, http_check()] {
+        let (_, stored) = StandaloneMachine::default().propose(Proposal::Metadata(setting));
+        let start = |cause: Cause| {
+            let mut registry = Checked::new();
+            registry.registry.set_cause(cause);
+            registry.agree(stored.clone());
+            registry
+        };
+        let mut running = start(Cause::Committed(None));
+        running.pass_minutes(10);
+
+        let mut restarted = start(Cause::Loaded);
+        restarted.pass(MINUTE);
+        assert!(restarted.detail(&key("s")).is_some());
         assert_eq!(
-            detail.metadata.protect_threshold, threshold,
-            "after {away} ms"
+            restarted.registry.views().state(),
+            running.registry.views().state()
         );
+
+        // Its providers need not wait until the stored kind is forgotten again.
+        let mut restarted = start(Cause::Loaded);
+        restarted.connect("a");
+        restarted.register("a", "s", one(1));
     }
 }
 
