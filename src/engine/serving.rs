@@ -73,6 +73,9 @@ pub struct RaftFacts {
     /// Whether the node is a voter that has not been in contact with a leader since its start,
     /// although the other voters have a quorum.
     pub awaits_leader: bool,
+    /// Whether the data directory comes from a restore or a recovery, and the node has not yet
+    /// waited for its clients to register again.
+    pub is_restored: bool,
 }
 
 /// What a node knows of itself.
@@ -84,6 +87,8 @@ pub struct NodeFacts<'a> {
     pub raft: &'a RaftFacts,
     /// Whether the voters that the node does not reach could form a quorum without it.
     pub is_cut_off: bool,
+    /// Whether the cluster was restored or recovered less than a lease ago.
+    pub awaits_registrations: bool,
 }
 
 /// What a node knows of the other members.
@@ -107,6 +112,11 @@ pub enum Unavailability {
     /// The answer would be empty or incomplete, and the instances may be registered elsewhere.
     #[error("this node is cut off from its cluster and may be missing instances; ask another node")]
     CutOff,
+    /// The answer would be empty or incomplete, and the instances may be about to register again.
+    #[error(
+        "this cluster was just restored, and waits for instances to register again; try again later"
+    )]
+    Restored,
 }
 
 fn consequence(fence: Fence) -> &'static str {
@@ -174,6 +184,9 @@ pub struct ServingPolicy {
     pub clients: Clients,
     /// Whether an empty list may only mean that the instances are at nodes that this one misses.
     pub distrusts_empty_lists: bool,
+    /// Whether an empty list may only mean that the instances have not registered again since a
+    /// restore or a recovery.
+    pub awaits_registrations: bool,
     /// Whether load balancers should send clients, and a rollout may go on to the next node.
     pub is_ready: bool,
 }
@@ -185,6 +198,7 @@ impl Default for ServingPolicy {
             ephemeral: Access::Serve,
             clients: Clients::Accept,
             distrusts_empty_lists: false,
+            awaits_registrations: false,
             is_ready: true,
         }
     }
@@ -240,6 +254,7 @@ pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy 
         ephemeral,
         clients,
         distrusts_empty_lists: node.is_cut_off,
+        awaits_registrations: node.awaits_registrations,
     }
 }
 
@@ -276,21 +291,36 @@ impl ServingPolicy {
         }
     }
 
-    /// Fails unless the node may say that there are no instances.
+    /// Fails while ephemeral instances of `service` may still register again after a restore.
+    /// `None` is a service that the node does not know, or any number of services.
     ///
-    /// The subscriptions and queries of SDKs do not ask this. Applications would not start at the
-    /// last node that runs, if they could not subscribe to a service without providers.
-    pub fn check_empty_list(&self) -> Result<(), NodeError> {
-        if self.distrusts_empty_lists {
-            return Err(NodeError::Unavailable(Unavailability::CutOff));
+    /// No reader gets an empty list then, not even an SDK: the applications are running, and their
+    /// caches are all that is left of the instances.
+    pub fn check_registered(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
+        if self.awaits_registrations && !service.is_some_and(ServiceView::is_persistent) {
+            return Err(NodeError::Unavailable(Unavailability::Restored));
         }
         Ok(())
     }
 
+    /// Fails unless the node may say that `service` has no instances. `None` is as for
+    /// [`Self::check_registered`].
+    ///
+    /// The subscriptions and queries of SDKs do not ask this. Applications would not start at the
+    /// last node that runs, if they could not subscribe to a service without providers.
+    pub fn check_empty_list(&self, service: Option<&ServiceView>) -> Result<(), NodeError> {
+        if self.distrusts_empty_lists {
+            return Err(NodeError::Unavailable(Unavailability::CutOff));
+        }
+        self.check_registered(service)
+    }
+
     /// Whether a stream must not be sent a list of this service if that has no available instance.
-    /// The instances have only timed out here, and may be alive on the other side of a cut.
+    /// The instances have only timed out here, and may be alive on the other side of a cut. Or they
+    /// have not registered again since a restore.
     pub fn withholds_if_empty(&self, service: &ServiceView) -> bool {
-        self.distrusts_empty_lists && service.has_timed_out
+        (self.distrusts_empty_lists && service.has_timed_out)
+            || self.check_registered(Some(service)).is_err()
     }
 
     /// Whether a stream may be sent the state of this service now. If not, the stream must read the
@@ -353,13 +383,14 @@ mod tests {
     fn for_all_facts(check: impl Fn(NodeFacts<'_>, PeerSummary, &ServingPolicy)) {
         for mut raft in all_raft_facts() {
             for phase in [Phase::Loading, Phase::Serving, Phase::Leaving] {
-                for bits in 0..32 {
+                for bits in 0..64 {
                     raft.is_stuck = bits & 8 != 0;
                     raft.awaits_leader = bits & 16 != 0;
                     let node = NodeFacts {
                         phase,
                         raft: &raft,
                         is_cut_off: bits & 1 != 0,
+                        awaits_registrations: bits & 32 != 0,
                     };
                     let peers = PeerSummary {
                         has_serving_peer: bits & 2 != 0,
@@ -386,7 +417,10 @@ mod tests {
                 has_data(node) && node.raft.fences.is_empty() && node.phase != Phase::Loading;
 
             assert_eq!(policy.check_service(None).is_ok(), knows, "{node:?}");
-            assert_eq!(policy.check_empty_list().is_err(), node.is_cut_off);
+            assert_eq!(
+                policy.check_empty_list(None).is_err(),
+                node.is_cut_off || node.awaits_registrations
+            );
         });
     }
 
@@ -438,6 +472,21 @@ mod tests {
                 assert!(policy.check_new_client().is_err(), "{node:?}");
                 assert!(!policy.is_open(), "{node:?}");
             }
+        });
+    }
+
+    #[test]
+    fn the_wait_after_a_restore_changes_nothing_but_empty_lists() {
+        for_all_facts(|node, peers, policy| {
+            let restored = NodeFacts {
+                awaits_registrations: true,
+                ..node
+            };
+            let expected = ServingPolicy {
+                awaits_registrations: true,
+                ..policy.clone()
+            };
+            assert_eq!(serving_policy(restored, peers), expected);
         });
     }
 

@@ -129,7 +129,7 @@ fn empty_services(context: &Context, id: &str) -> ApiResult<Vec<ServiceKey>> {
 
     let mut empty = Vec::new();
     let mut services_with_instances = 0;
-    for service in reader.complete()?.services(Some(id)) {
+    for service in reader.registered()?.services(Some(id)) {
         let view = service.view();
         if view.instances > 0 {
             services_with_instances += 1;

@@ -131,7 +131,7 @@ pub(crate) async fn instances(
     // Without a consumer, the service's selector does not filter the list.
     let consumer = None;
     let list = api.query(&service, consumer, selection)?;
-    api.check_list(list.count)?;
+    api.check_instances(&service, list.count)?;
 
     // The list exists three times: as the engine has encoded it, decoded, and encoded again.
     context.memory.add(3 * list.hosts.len())?;

@@ -167,14 +167,23 @@ impl Ops {
         )
     }
 
-    /// Fails if a list with `count` entries is empty and this node is cut off, because the entries
-    /// may exist at other nodes. Requests of SDKs skip this check, for the reason that
+    /// Fails if a list with `count` entries is empty, and this node is cut off or was just
+    /// restored. Requests of SDKs skip this check, for the reason that
     /// [`ServingPolicy::check_empty_list`] gives.
     pub fn check_list(&self, count: usize) -> Result<(), NodeError> {
         if count > 0 {
             return Ok(());
         }
-        self.policy().check_empty_list()
+        self.policy().check_empty_list(None)
+    }
+
+    /// Like [`Ops::check_list`], for a list of the instances of one service.
+    pub fn check_instances(&self, service: &ServiceKey, count: usize) -> Result<(), NodeError> {
+        if count > 0 {
+            return Ok(());
+        }
+        let view = self.unfiltered_view(service)?;
+        self.policy().check_empty_list(view.as_ref())
     }
 
     /// Returns the instance list of a service, and subscribes the polling client to UDP pushes of

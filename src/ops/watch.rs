@@ -159,6 +159,8 @@ pub struct Watch {
     principal: Principal,
     rules: Arc<AccessRules>,
     watcher: Watcher,
+    /// The service of the watch, if it has exactly one.
+    only_service: Option<ServiceKey>,
     changes: connection::KeyWatch<Arc<ServiceKey>>,
     policy: watch::Receiver<Arc<ServingPolicy>>,
     /// The services of which the client has an old state, because the policy forbade a newer one.
@@ -249,7 +251,8 @@ impl Watches {
         let runtime = self.connections.runtime().clone();
         runtime.wait_for_data().await;
         let policy = runtime.policy_changes();
-        runtime.reader().complete()?;
+        let only_service = scope.one();
+        check_snapshot(&runtime, only_service.as_ref())?;
 
         // Listen for changes before the first read, so that none is missed.
         let open = (permit, StreamGuard::new(names::WATCHES, &runtime));
@@ -279,6 +282,7 @@ impl Watches {
             runtime,
             principal,
             watcher,
+            only_service,
             changes,
             policy,
             withheld: BTreeSet::new(),
@@ -291,6 +295,18 @@ impl Watches {
             quiet_until: Instant::now(),
             _open: open,
         })
+    }
+}
+
+/// Fails if a snapshot could omit a service that exists, because the client would delete it. After
+/// a restore, only the watch of a single service can know that it misses none.
+fn check_snapshot(runtime: &Runtime, only_service: Option<&ServiceKey>) -> Result<(), NodeError> {
+    let views = runtime.reader().complete()?;
+    let policy = runtime.policy();
+    let view = only_service.and_then(|key| Some(views.find(key)?.view()));
+    match policy.check_registered(view.as_ref()) {
+        Err(_) if view.is_some_and(|view| policy.may_stream(&view)) => Ok(()),
+        checked => checked,
     }
 }
 
@@ -439,6 +455,7 @@ impl Watch {
         }
         if self.is_sending_snapshot {
             policy.check_complete()?;
+            check_snapshot(&self.runtime, self.only_service.as_ref())?;
         }
 
         self.is_sending_snapshot &= update.state.is_none();
@@ -454,7 +471,13 @@ impl Watch {
                 self.is_sending_snapshot = true;
                 return self.events.push_back(event);
             }
-            WatchEvent::Gone(key) => (key.clone(), policy.check_service(None).is_ok()),
+            WatchEvent::Gone(key) => {
+                let is_known = policy.check_service(None).is_ok();
+                (
+                    key.clone(),
+                    is_known && policy.check_registered(None).is_ok(),
+                )
+            }
             WatchEvent::Service(service, view) | WatchEvent::Changed { service, view, .. } => {
                 (service.key.clone(), policy.may_stream(view))
             }

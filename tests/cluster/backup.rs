@@ -493,10 +493,8 @@ async fn a_restore_keeps_later_changes_and_starts_no_gray_release() {
     let node = NodeProcess::start_in(dir.path().join("data"), None);
     let file = dir.path().join("backup");
     fill_shop(&node).await;
-    run_at(
-        &node,
-        "config set same trial -n shop --group g --gray-tag blue",
-    );
+    publish_with_retries(&node, "same&tenant=shop&tag=blue", "trial").await;
+    assert_eq!(config(&node, "same&tenant=shop&tag=blue").await.1, "trial");
     run_backup(&["create", path(&file), "--server", &node.address]).expect("copies");
     change_shop(&node).await;
     run_at(

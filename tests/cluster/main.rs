@@ -33,6 +33,7 @@ mod peer;
 mod power_cut;
 mod process;
 mod releases;
+mod restored_cluster;
 mod service_settings;
 mod support;
 mod suspicion;

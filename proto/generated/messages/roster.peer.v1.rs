@@ -119,6 +119,9 @@ pub struct Heartbeat {
     /// How many other members the sender has.
     #[prost(uint32, tag = "11")]
     pub peer_count: u32,
+    /// For how many more milliseconds the sender waits for clients to register again, after a restore or a recovery.
+    #[prost(uint64, tag = "12")]
+    pub registration_wait: u64,
     /// Absent until the sender has assessed itself.
     #[prost(message, optional, tag = "20")]
     pub health: ::core::option::Option<HealthReport>,

@@ -172,9 +172,14 @@ fn write(
 }
 
 /// Whether the node must not say that a service has no instances. Resolvers cache such an answer,
-/// and ask no other node.
-fn distrusts_empty_lists(context: ResolveContext<'_>) -> bool {
-    context.reader.policy().check_empty_list().is_err()
+/// and ask no other node. `None` is a service that the node does not know.
+fn distrusts_empty_lists(context: ResolveContext<'_>, service: Option<&Service>) -> bool {
+    let view = service.map(Service::view);
+    context
+        .reader
+        .policy()
+        .check_empty_list(view.as_ref())
+        .is_err()
 }
 
 impl Resolver {
@@ -225,7 +230,8 @@ impl Resolver {
         };
         Some(match resolution {
             Resolution::Service(service)
-                if service.endpoints.is_empty() && distrusts_empty_lists(context) =>
+                if service.endpoints.is_empty()
+                    && distrusts_empty_lists(context, Some(&service.service)) =>
             {
                 let answer = EncodedAnswer::error(Rcode::SERVFAIL);
                 write(query, QueryOutcome::Unavailable, &answer, rng, out)
@@ -327,7 +333,7 @@ impl Resolver {
                 Resolution::Service(self.cache_service(context.now, name, service, &lookup))
             }
             Ok(None) if lookup.is_parent => self.no_records(query),
-            Ok(None) if !distrusts_empty_lists(context) => self.no_such_name(query),
+            Ok(None) if !distrusts_empty_lists(context, None) => self.no_such_name(query),
             Ok(None) | Err(_) => Resolution::Answer(
                 QueryOutcome::Unavailable,
                 EncodedAnswer::error(Rcode::SERVFAIL),

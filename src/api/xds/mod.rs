@@ -98,7 +98,7 @@ impl ResourceSource {
     /// The listed services of all namespaces, without a permission check. Fails while this node
     /// does not have all data.
     fn services(&self) -> Result<impl Iterator<Item = ServiceKey>, NodeError> {
-        let views = self.connections.runtime().reader().complete()?;
+        let views = self.connections.runtime().reader().registered()?;
         let listed = views.services(None).filter(|service| service.view().listed);
         Ok(listed.map(|service| ServiceKey::clone(&service.key)))
     }
@@ -117,7 +117,7 @@ impl ResourceSource {
         let found = reader.service(service).ok()?;
         let Some((_, view)) = found.filter(|(_, view)| view.listed) else {
             // The client may have the endpoints from a node that this one does not reach.
-            reader.policy().check_empty_list().ok()?;
+            reader.policy().check_empty_list(None).ok()?;
             return Some(Bytes::new());
         };
         if !reader.policy().may_stream(&view) {

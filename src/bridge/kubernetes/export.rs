@@ -258,7 +258,8 @@ impl KubernetesSession<'_> {
     /// stay in the queue, and a note tells the operator.
     fn take_due(&self, due: &mut DelayedTasks<ObjectName, ()>, now: Tick) -> Vec<ObjectName> {
         if !self.may_write() {
-            let note = "are not written while this node has no majority";
+            let note =
+                "are not written while this node has no majority, or may be missing instances";
             self.task.set_notes("slices", vec![note.to_owned()]);
             return Vec::new();
         }
@@ -275,7 +276,7 @@ impl KubernetesSession<'_> {
     /// the voters. Otherwise two parts of a split cluster would overwrite each other's slices.
     fn may_write(&self) -> bool {
         self.task.runtime().cluster().reaches_majority()
-            && self.task.runtime().reader().complete().is_ok()
+            && self.task.runtime().reader().registered().is_ok()
     }
 
     /// Works out from the registry which slices a Service should have, and finds those that it has.

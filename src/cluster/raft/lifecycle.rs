@@ -369,6 +369,8 @@ impl Group {
 
         self.scan_disk().await;
         self.show(&store.shared());
+        self.diagnosis
+            .set_restored(self.identity_file().is_restored());
         *self.applied.lock() = Some(store.shared());
         Ok(store)
     }
@@ -545,6 +547,7 @@ impl Group {
             () = self.announce_data(running) => StopReason::Stopped,
             () = join => StopReason::Stopped,
             () = self.recover(running) => StopReason::Stopped,
+            () = self.finish_restore() => StopReason::Stopped,
             () = self.expire_settings_regularly(running) => StopReason::Stopped,
             () = self.remove_ended_overrides(running) => StopReason::Stopped,
             () = self.leave_joint_configurations(running) => StopReason::Stopped,

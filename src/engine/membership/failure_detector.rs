@@ -11,6 +11,7 @@ use roster_model::{
 };
 use roster_wire::peer::{Heartbeat, MemberGossip, MemberState, Message, Phase};
 
+use super::registration_wait::RegistrationWait;
 use crate::{
     distro::progress::{Progress, RecordNo, StreamState},
     membership::{Cluster, Peer, cluster::is_majority},
@@ -249,6 +250,8 @@ pub(crate) struct Members {
     suffrage: Suffrage,
     /// The report that the heartbeats of this node carry.
     health: Option<HealthReport>,
+    /// The wait after a restore, which the heartbeats of all members carry.
+    pub registration_wait: RegistrationWait,
     /// The clock that this node shares with them.
     pub clock: SteadyClock,
     /// The members, in the order in which this node learned of them.
@@ -292,6 +295,7 @@ impl Members {
             phase,
             suffrage,
             health: None,
+            registration_wait: RegistrationWait::default(),
             clock,
             all: Vec::new(),
             transitions: Vec::new(),
@@ -696,6 +700,8 @@ impl Members {
     /// Stores what the member at `index` reports in a heartbeat, and starts the relays that it
     /// needs. `time` is hybrid time.
     fn record_reports(&mut self, now: Now, time: Millis, index: usize, heartbeat: &Heartbeat) {
+        self.registration_wait.follow(now.tick, heartbeat);
+
         // The member asks for the data of the nodes that it has never heard and cannot reach.
         let relay_requests = self.known_incarnations(&heartbeat.lacks);
         let member = &mut self.all[index];
@@ -894,6 +900,7 @@ impl Members {
             missed: silent.filter_map(|member| member.peer.id()).collect(),
             stale_for: stale_since.map_or(0, |since| now.tick.since(since)),
             peer_count: self.all.len() as u32,
+            registration_wait: self.registration_wait.left(now.tick),
             health: self.health.clone().map(Box::new),
             receiver_state,
             lacks: self.relay_requests(),

@@ -15,6 +15,7 @@
 mod cluster;
 mod failure_detector;
 mod gossip;
+mod registration_wait;
 
 pub use cluster::{Cluster, Peer};
 pub(crate) use failure_detector::{ALONE_MILLIS, Contact, Members, Transition};

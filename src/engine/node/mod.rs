@@ -520,6 +520,7 @@ impl Node {
             self.status_sync.next_due(),
             self.fuzzy_updates_due(),
             self.proxy_outages.next_due(),
+            self.members.registration_wait.end(),
             self.cluster_due(),
         ];
         deadlines.into_iter().flatten().min()

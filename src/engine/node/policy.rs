@@ -38,11 +38,18 @@ impl Node {
     /// Computes the policy from the current facts. If it has changed, readers follow it at once,
     /// and the pushes that the last policy withheld are due again.
     pub(super) fn update_policy(&mut self, now: Tick) {
+        let lease = self.distro.leases.node.longest();
+        let phase = self.members.phase;
+        self.members
+            .registration_wait
+            .advance(now, self.raft_facts.is_restored, phase, lease);
+
         let cluster = self.members.cluster();
         let node = NodeFacts {
             phase: cluster.phase,
             raft: &self.raft_facts,
             is_cut_off: cluster.is_cut_off(),
+            awaits_registrations: self.members.registration_wait.is_active(),
         };
         let peers = PeerSummary {
             has_serving_peer: self.members.all.iter().any(serves_everything),

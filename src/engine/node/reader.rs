@@ -56,6 +56,9 @@ pub struct ListSnapshot {
     selection: Selection,
     stamp: Millis,
     compression: Compression,
+    /// Whether a client replaces its cache with the list, so that the policy may forbid an empty
+    /// one.
+    replaces_cache: bool,
 }
 
 impl ListSnapshot {
@@ -70,6 +73,16 @@ impl ListSnapshot {
             selection,
             stamp,
             compression: Compression::None,
+            replaces_cache: true,
+        }
+    }
+
+    /// The same list for a client that ignores it. It is not withheld if it is empty.
+    #[must_use]
+    pub(super) fn ignored_by_client(self) -> Self {
+        Self {
+            replaces_cache: false,
+            ..self
         }
     }
 
@@ -218,6 +231,13 @@ impl Reader {
         Ok(&self.views)
     }
 
+    /// Like [`Self::complete`], for a reader that deletes the services which it does not find. Also
+    /// fails while the node waits for registrations after a restore.
+    pub fn registered(&self) -> Result<&Views, NodeError> {
+        self.policy.read().check_registered(None)?;
+        self.complete()
+    }
+
     /// The services and clients that this node has. Fails unless it serves ephemeral instances.
     /// Persistent ones may be missing.
     pub fn available(&self) -> Result<&Views, NodeError> {
@@ -331,7 +351,7 @@ impl Reader {
 
     /// Encodes the instance list of a snapshot for a client, or takes the encoding from the cache,
     /// and adds the snapshot's timestamp. An unknown service gives an empty list. Fails if the list
-    /// is longer than `max_bytes`.
+    /// is longer than `max_bytes`, or if it is empty while the node waits for registrations.
     pub fn list(
         &self,
         now: Tick,
@@ -343,6 +363,7 @@ impl Reader {
             selection,
             stamp,
             compression,
+            replaces_cache,
         } = snapshot;
 
         let encoded = match service {
@@ -352,7 +373,13 @@ impl Reader {
             }
             None => EncodedHosts::empty(),
         };
-        Ok(encoded.stamped(*stamp, self.switches().push_cache()))
+        let list = encoded.stamped(*stamp, self.switches().push_cache());
+
+        if list.count == 0 && *replaces_cache {
+            let view = service.as_ref().map(|(_, view)| view);
+            self.policy.read().check_registered(view)?;
+        }
+        Ok(list)
     }
 
     /// Encodes the lists of a push task, outside the node's lock. Always pass the returned input to
@@ -400,7 +427,7 @@ impl crate::node::Node {
     pub(crate) fn seen(&self, now: Now, service: &ServiceKey) -> EncodedList {
         let stamp = |floor| self.clock.lock().stamp(now, floor);
         let (service, stamp) = self.reader.views.stamped(service, stamp);
-        let snapshot = ListSnapshot::new(service, Selection::default(), stamp);
+        let snapshot = ListSnapshot::new(service, Selection::default(), stamp).ignored_by_client();
         self.listed(now, crate::node::Reply::Snapshot(snapshot))
     }
 }

@@ -80,11 +80,8 @@ impl Node {
             .registry
             .views()
             .stamped(service, |floor| self.clock.lock().stamp(now, floor));
-        Ok(Reply::Snapshot(ListSnapshot::new(
-            service_and_view,
-            selection,
-            stamp,
-        )))
+        let snapshot = ListSnapshot::new(service_and_view, selection, stamp);
+        Ok(Reply::Snapshot(snapshot.ignored_by_client()))
     }
 
     /// Removes a subscription. A client without a connection is removed with its last subscription,
@@ -130,7 +127,16 @@ impl Node {
             .registry
             .stamp(service, above, |floor| self.clock.lock().stamp(now, floor));
         self.push.record_stamp(service, client, stamp);
-        let (service, view) = self.registry.shared(service);
+        let number = service;
+        let (service, view) = self.registry.shared(number);
+
+        // An empty list becomes an error, but the subscription stays. So it needs a push when the
+        // wait is over.
+        if self.policy.check_registered(Some(&view)).is_err() {
+            self.push
+                .note_withheld(now.tick, number, &self.policy, &self.registry);
+        }
+
         let selection = self.registry.views().select_for(
             &self.registry.client(client).id,
             &service.key.namespace,

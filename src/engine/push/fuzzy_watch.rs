@@ -95,7 +95,11 @@ impl WatchedSource<'_> {
         {
             return self.policy.may_stream(&view);
         }
-        self.policy.check_complete().is_ok() && self.policy.check_empty_list().is_ok()
+        let may_be_missing = match name {
+            WatchedName::Service(_) => self.policy.check_empty_list(None).is_err(),
+            WatchedName::Config(_) => self.policy.distrusts_empty_lists,
+        };
+        self.policy.check_complete().is_ok() && !may_be_missing
     }
 }
 

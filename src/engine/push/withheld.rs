@@ -25,8 +25,8 @@ impl PushEngine {
         }
     }
 
-    /// Records that a task has withheld lists of a service, following `policy`.
-    pub(super) fn note_withheld(
+    /// Records that lists of a service were withheld, following `policy`.
+    pub(crate) fn note_withheld(
         &mut self,
         now: Tick,
         service: ServiceNo,

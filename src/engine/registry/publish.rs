@@ -123,7 +123,7 @@ impl Registry {
             return Ok(None);
         };
         let service = self.service(number).lock();
-        if service.listed && !service.ephemeral && !service.takes_any_kind {
+        if service.is_persistent() {
             return Err(match content {
                 Published::One(_) => RegistryError::IsPersistent(key.clone()),
                 Published::Batch(_) => RegistryError::TakesNoBatch(key.clone()),

@@ -396,6 +396,11 @@ impl ServiceView {
         }
     }
 
+    /// Whether the service is known to take only persistent instances.
+    pub(crate) fn is_persistent(&self) -> bool {
+        self.listed && !self.ephemeral && !self.takes_any_kind
+    }
+
     /// Whether the service is empty, and its next instance may be ephemeral or persistent.
     pub fn is_kind_open(&self) -> bool {
         self.takes_any_kind && self.instances == 0

@@ -423,6 +423,7 @@ impl AiOps<'_> {
         // A release can name any service, so reading the entry is not enough.
         self.require(OperationId::ListInstances, service)?;
         let Some(view) = self.unfiltered_view(service)? else {
+            self.runtime.policy().check_registered(None)?;
             return Ok(Vec::new());
         };
 
@@ -436,7 +437,7 @@ impl AiOps<'_> {
         }
         let policy = self.runtime.policy();
         if instances.is_empty() && policy.withholds_if_empty(&view) {
-            policy.check_empty_list()?;
+            policy.check_empty_list(Some(&view))?;
         }
         Ok(instances)
     }

@@ -75,6 +75,7 @@ impl Scenario {
             ..RaftFacts::default()
         };
         let node = NodeFacts {
+            awaits_registrations: false,
             phase: Phase::Serving,
             raft: &raft,
             is_cut_off: false,

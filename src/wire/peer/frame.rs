@@ -177,6 +177,7 @@ fn encode_heartbeat(heartbeat: &Heartbeat) -> proto::Heartbeat {
         status_digest: heartbeat.status_digest,
         stale_for: heartbeat.stale_for,
         peer_count: heartbeat.peer_count,
+        registration_wait: heartbeat.registration_wait,
         health: heartbeat.health.as_deref().map(encode_report),
     }
 }
@@ -237,6 +238,7 @@ fn decode_heartbeat(heartbeat: &proto::Heartbeat) -> Result<Heartbeat, MessageEr
         status_digest: heartbeat.status_digest,
         stale_for: heartbeat.stale_for,
         peer_count: heartbeat.peer_count,
+        registration_wait: heartbeat.registration_wait,
         health: decode_report(heartbeat.health.as_ref())?.map(Box::new),
     })
 }

@@ -102,6 +102,9 @@ pub struct Heartbeat {
     /// How many other members the sender has. It tells a starting node whether its own list is
     /// complete.
     pub peer_count: u32,
+    /// For how much longer the sender waits for clients to register again, after a restore or a
+    /// recovery of its cluster. Zero if it does not wait.
+    pub registration_wait: Millis,
     /// The sender's report of its own health. `None` until it has assessed itself.
     pub health: Option<Box<HealthReport>>,
 }

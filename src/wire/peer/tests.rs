@@ -216,6 +216,7 @@ fn heartbeat() -> impl Strategy<Value = Heartbeat> {
                     status_digest,
                     stale_for,
                     peer_count: status_digest as u32,
+                    registration_wait: stale_for / 2,
                     health: health.map(Box::new),
                 }
             },
@@ -511,6 +512,7 @@ fn version_3_reads_for_ever() {
         status_digest: 0,
         stale_for: 0,
         peer_count: 0,
+        registration_wait: 0,
         health: None,
     };
     assert_eq!(decode(frame), Ok(Message::Heartbeat(heartbeat)));

@@ -12,11 +12,12 @@ mod streams;
 mod table;
 
 use futures_util::{StreamExt, future::join_all, stream};
+use roster_engine::serving::DataState;
 use strum::VariantArray;
 
 use self::{
     requests::{Answer, Caller, Request},
-    states::{EPHEMERAL, Fixture, NEW, Name, OLD, State},
+    states::{EPHEMERAL, Fixture, NEW, Name, OLD, Peer, State},
     streams::{Follower, Reaction, Stream},
     table::Column,
 };
@@ -172,6 +173,68 @@ async fn streams_lose_timed_out_instances_only_after_the_cut() {
     fixture.leave();
     for (silent, _) in &pairs {
         assert!(silent.receives(&[]).await, "{silent}");
+    }
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn a_restored_node_answers_all_that_it_knows_but_never_with_an_empty_list() {
+    use Request::{
+        FuzzyWatch, GrpcConfig, GrpcListen, HttpConfig, LongPoll, XdsClusters, XdsEndpoints,
+    };
+
+    let fixture = Fixture::start(State::Data(DataState::Current, Peer::None)).await;
+    let caller = Caller::connect(&fixture).await;
+    fixture.report_restore();
+    fixture.change();
+
+    let cells = Request::VARIANTS.iter().flat_map(|&request| {
+        table::answers(request).iter().map(move |(name, row)| {
+            let expected = match (request, row[Column::Healthy as usize]) {
+                // A backup has all configs.
+                (GrpcConfig | GrpcListen | HttpConfig | LongPoll, healthy) => healthy,
+                (XdsClusters, _) | (XdsEndpoints | FuzzyWatch, Answer::Empty) => Answer::Held,
+                (_, Answer::Empty) => Answer::Error,
+                (_, healthy) => healthy,
+            };
+            (request, name.text(), expected)
+        })
+    });
+    let differences = check_answers(&caller, cells).await;
+
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+    fixture.stop().await;
+}
+
+#[tokio::test]
+async fn streams_of_a_restored_node_get_an_empty_list_only_after_a_lease() {
+    const LEAVING: &str = "leaving";
+
+    let fixture = Fixture::start_with_short_leases().await;
+    fixture.node.instance("POST", LEAVING, 1, "").await;
+
+    let mut pairs = Vec::new();
+    for &stream in Stream::VARIANTS {
+        if stream.can_lose_instances() {
+            let leaving = Follower::open(&fixture.node, stream, LEAVING).await;
+            let control = Follower::open(&fixture.node, stream, EPHEMERAL).await;
+            pairs.push((leaving, control));
+        }
+    }
+
+    // The change comes after the deregistration, so an empty list would have been sent before it.
+    fixture.report_restore();
+    fixture.node.instance("DELETE", LEAVING, 1, "").await;
+    fixture.change();
+    for (_, control) in &pairs {
+        assert!(control.receives(NEW).await, "{control}");
+    }
+    for (leaving, _) in &pairs {
+        assert!(!leaving.was_emptied(), "{leaving}");
+    }
+
+    for (leaving, _) in &pairs {
+        assert!(leaving.receives(&[]).await, "{leaving}");
     }
     fixture.stop().await;
 }

@@ -165,6 +165,7 @@ fn sample_heartbeat(phase: Phase, receiver_state: MemberState) -> Message {
         status_digest: 7,
         stale_for: 9,
         peer_count: 0,
+        registration_wait: 0,
         health: None,
     })
 }

@@ -9,6 +9,7 @@ use roster_engine::{
     acl::{AccessRules, OperationId},
     node::{Input, ListSnapshot, NodeError, Reply, WriteOperation},
     registry::Selection,
+    serving::Unavailability,
 };
 use roster_model::{
     Action, CONSISTENCY, ClusterFilter, Consistency, Instance, PersistentOperation, Proposal,
@@ -558,6 +559,10 @@ impl UnaryService {
         let _ = self.catch_up().await;
 
         let (count, names) = self.runtime().reader().views().names(group, page, size);
+        if count == 0 {
+            let registered = self.runtime().policy().check_registered(None);
+            registered.map_err(|rejection| list_rejection(&rejection, connection, group))?;
+        }
         wire::service_list(count, &names, connection.message_limit())
             .map_err(|bytes| too_long(connection, bytes, "Ask for fewer services in a page."))
     }
@@ -836,6 +841,13 @@ fn list_rejection(
                 service.grouped()
             );
             too_long(reader, list.bytes, &advice)
+        }
+        // No other node knows more. With the response type of the request, an SDK does not retry at
+        // once, and does not doubt the connection over which it must register again.
+        NodeError::Unavailable(Unavailability::Restored)
+            if reader.profile().repeats_rejected_requests =>
+        {
+            RequestError::for_caller(rejection.code(), rejection.to_string())
         }
         other => engine_error(other),
     }

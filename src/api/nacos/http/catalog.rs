@@ -416,7 +416,7 @@ fn instances(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     instances.sort_by(|a, b| a.instance.cluster.cmp(&b.instance.cluster));
 
     let count = instances.len();
-    call.api.check_list(count)?;
+    call.api.check_instances(&service, count)?;
     let on_page = page.of(instances);
     if on_page.is_empty() {
         return Ok(NacosAnswer::json(&json!({"count": count})));

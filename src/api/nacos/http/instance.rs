@@ -228,7 +228,7 @@ pub(super) fn listed(
     chosen.retain(|it| it.instance.healthy || !healthy_only);
 
     // The errors below say "nothing" too, so this check comes first.
-    call.api.check_list(chosen.len())?;
+    call.api.check_instances(&service, chosen.len())?;
     if !exists {
         return Err(NacosError::absent_service(&service));
     }
@@ -312,7 +312,7 @@ fn list(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             let consumer = ClientId::address(&call.principal.address().to_string(), 0);
             let list = call.api.query(&service, Some(&consumer), selection)?;
             if !is_sdk(call.context.agent()) {
-                call.api.check_list(list.count)?;
+                call.api.check_instances(&service, list.count)?;
             }
             list
         }

@@ -161,6 +161,11 @@ fn targets(
         name: "",
     };
 
+    // A partial answer would drop the targets that have not registered again after a restore.
+    if name.is_none() {
+        call.api.policy().check_registered(None)?;
+    }
+
     let mut targets = Vec::new();
     for (service, view) in call.api.matching_services(&search)? {
         if name.is_some_and(|name| service.key.name != name) {

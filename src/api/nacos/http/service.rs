@@ -137,6 +137,8 @@ fn names(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let (count, names) = views.names(&group, page, size);
     if !is_sdk(call.context.agent()) {
         call.api.check_list(count)?;
+    } else if count == 0 {
+        call.api.policy().check_registered(None)?;
     }
 
     Ok(NacosAnswer::json(&match call.version {

@@ -166,6 +166,7 @@ async fn create_group_in(
     log.purge(last).await?;
     log.save_vote(&Vote::new(1, identity.id)).await?;
 
+    IdentityFile::new(dir).mark_restored()?;
     // The identity comes last, because it marks the directory as complete.
     IdentityFile::new(dir).store(identity)?;
     Ok(())
@@ -216,6 +217,7 @@ pub fn recover<'a>(
 
         // The directory may be a copy, and nodes with the same id refuse to talk to each other.
         data_dir.forget_node_id()?;
+        IdentityFile::new(&dir).mark_restored()?;
         found_new_group(&dir, &store, identity, end, address).await?;
         Ok(format!("{summary}\n{RECOVERED}"))
     })

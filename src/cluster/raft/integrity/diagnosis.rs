@@ -93,6 +93,10 @@ impl Diagnosis {
         self.update(|facts| facts.awaits_leader = awaits_leader);
     }
 
+    pub(crate) fn set_restored(&self, is_restored: bool) {
+        self.update(|facts| facts.is_restored = is_restored);
+    }
+
     /// Sets a fence that belongs to no [`GroupProblem`]. `why` is for the operator.
     pub(crate) fn set_fence(&self, fence: Fence, why: impl fmt::Display) {
         self.update(|facts| {

@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use roster_engine::serving::{Access, DataState};
+use roster_store::blocking::off_thread;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::raft::{
@@ -102,6 +103,28 @@ impl Group {
         guard.wait_until_rejoined().await;
 
         // The callers run this in a `select!`, where returning would cancel the other branches.
+        std::future::pending::<()>().await;
+    }
+
+    /// After a restore or a recovery, waits until the clients have had time to register again. Then
+    /// records that, so that the next start is an ordinary one. Never returns.
+    pub(crate) async fn finish_restore(&self) {
+        if self.diagnosis.facts().is_restored {
+            tracing::info!(
+                "this cluster was restored or recovered, so it sends no empty instance lists until \
+                 its clients have had one lease to register again"
+            );
+            self.runtime
+                .wait_for_policy(|policy| !policy.awaits_registrations)
+                .await;
+
+            let file = self.identity_file();
+            if let Ok(Err(error)) = off_thread(move || file.forget_restored()).await {
+                tracing::warn!(%error, "cannot store the end of the wait; the next start repeats it");
+            }
+            self.diagnosis.set_restored(false);
+            tracing::info!("the wait for registrations is over");
+        }
         std::future::pending::<()>().await;
     }
 

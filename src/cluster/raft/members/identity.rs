@@ -12,7 +12,8 @@
 //! somebody empties the whole directory, the node gets another disk id and joins as another member.
 //!
 //! After a recovery, the file `former-members` has the addresses that this node invites to join.
-//! The file `in-use` says that the group has had ephemeral instances.
+//! The file `in-use` says that the group has had ephemeral instances. The file `restored` says that
+//! it has lost them in a restore or a recovery, and has not yet waited for them to register again.
 
 use std::{
     collections::BTreeSet,
@@ -37,6 +38,7 @@ const RETIRED: &str = "identity-retired";
 const DISK: &str = "disk";
 const FORMER_MEMBERS: &str = "former-members";
 const IN_USE: &str = "in-use";
+const RESTORED: &str = "restored";
 
 /// A member of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -264,6 +266,21 @@ impl IdentityFile {
     /// Whether the group has had ephemeral instances.
     pub(crate) fn is_in_use(&self) -> bool {
         self.dir.join(IN_USE).exists()
+    }
+
+    /// Records that the group comes from a restore or a recovery. Durable when this returns.
+    pub(crate) fn mark_restored(&self) -> io::Result<()> {
+        self.replace(RESTORED, "roster-restored 1")
+    }
+
+    /// Whether the node must wait for the ephemeral instances of the former group.
+    pub(crate) fn is_restored(&self) -> bool {
+        self.dir.join(RESTORED).exists()
+    }
+
+    /// Records that the node has waited, so that later starts do not.
+    pub(crate) fn forget_restored(&self) -> io::Result<()> {
+        durable::remove(&self.dir.join(RESTORED))
     }
 
     /// Whether the group removed this node.

@@ -105,6 +105,7 @@ impl Watch {
             status_digest: 0,
             stale_for: 0,
             peer_count: 0,
+            registration_wait: 0,
             health: None,
         };
         self.identify(&address(index), incarnation(index as u128, 1));
@@ -593,6 +594,7 @@ impl TimedWatch {
                     status_digest: 0,
                     stale_for: 0,
                     peer_count: 0,
+                    registration_wait: 0,
                     health: None,
                 };
                 self.watch.identify(

@@ -111,6 +111,7 @@ fn messages_of_a_removed_member_are_ignored() {
         status_digest: 0,
         stale_for: 0,
         peer_count: 0,
+        registration_wait: 0,
         health: None,
     };
     for message in [
@@ -435,6 +436,7 @@ fn a_lease_that_begins_after_a_pause_is_not_extended_by_the_pause() {
                 status_digest: 0,
                 stale_for: 0,
                 peer_count: 0,
+                registration_wait: 0,
                 health: None,
             };
             nodes.handle(

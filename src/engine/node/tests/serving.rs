@@ -20,6 +20,7 @@ fn set_facts(nodes: &mut Nodes, index: usize, facts: Input) {
     let node = nodes.nodes[index].as_ref().expect("runs");
     let report = HealthReport {
         is_recovered: node.policy().persistent.is_served(),
+        is_ready: node.policy().is_ready,
         ..HealthReport::default()
     };
     nodes.handle(index, Input::Health(report));
@@ -236,6 +237,83 @@ fn the_last_survivor_pushes_that_the_last_provider_has_deregistered() {
     nodes.handle(0, deregister);
     nodes.pass(1_000);
     assert_eq!(empty_pushes(&nodes), 1);
+}
+
+const WAIT: Millis = SETTINGS.leases.node.longest();
+
+fn restored() -> Input {
+    Input::Raft(RaftFacts {
+        is_restored: true,
+        ..RaftFacts::default()
+    })
+}
+
+/// Whether each running node would tell an SDK that a service has no instances.
+fn send_empty_lists(nodes: &Nodes) -> Vec<bool> {
+    let (now, service) = (nodes.now(), key("unknown"));
+    let answers = |node: &Node| {
+        let selection = crate::registry::Selection::default();
+        let list = node.reader().query(now, &service, selection, usize::MAX);
+        list.is_ok()
+    };
+    nodes.nodes.iter().flatten().map(answers).collect()
+}
+
+#[test]
+fn a_restored_cluster_pushes_instances_at_once_and_empty_lists_after_a_lease() {
+    let mut nodes = healthy_cluster();
+    assert_eq!(send_empty_lists(&nodes), [true; 3]);
+    set_facts(&mut nodes, 0, restored());
+    subscribe(&mut nodes, "first", "returns");
+    subscribe(&mut nodes, "second", "gone");
+    subscribe(&mut nodes, "third", "leaves");
+    assert_eq!(pushes_within(&mut nodes, 2_000), 0);
+
+    nodes.publish(1, "provider", "returns", 1);
+    nodes.publish(1, "leaving", "leaves", 2);
+    assert_eq!(pushes_within(&mut nodes, 2_000), 2);
+
+    let deregister = Input::write("leaving".into(), key("leaves"), WriteOperation::Deregister);
+    nodes.handle(1, deregister);
+    assert_eq!(pushes_within(&mut nodes, WAIT - 4_001), 0);
+    assert_eq!(send_empty_lists(&nodes), [false; 3]);
+
+    nodes.pass(2_000);
+    assert_eq!(empty_pushes(&nodes), 2);
+    assert_eq!(send_empty_lists(&nodes), [true; 3]);
+}
+
+#[test]
+fn a_node_that_starts_during_the_wait_ends_it_with_the_others() {
+    let mut nodes = healthy_cluster();
+    nodes.kill(2);
+    set_facts(&mut nodes, 0, restored());
+    nodes.pass(WAIT / 2);
+
+    nodes.run(2);
+    nodes.pass(WAIT / 2 - 100);
+    assert!(nodes.nodes[2].as_ref().expect("runs").policy().is_ready);
+    assert_eq!(send_empty_lists(&nodes), [false; 3]);
+
+    nodes.pass(200);
+    assert_eq!(send_empty_lists(&nodes), [true; 3]);
+}
+
+#[test]
+fn a_restored_node_that_returns_after_the_wait_does_not_begin_another() {
+    let mut nodes = healthy_cluster();
+    set_facts(&mut nodes, 0, restored());
+    nodes.pass(2_000);
+    nodes.kill(0);
+    nodes.kill(1);
+    nodes.pass(WAIT);
+
+    nodes.run(1);
+    nodes.run(0);
+    nodes.handle(0, restored());
+    nodes.pass(10_000);
+
+    assert_eq!(send_empty_lists(&nodes), [true; 3]);
 }
 
 #[test]

@@ -188,6 +188,7 @@ impl Counted {
                         status_digest: 0,
                         stale_for: 0,
                         peer_count: 0,
+                        registration_wait: 0,
                         health: None,
                     }),
                 );

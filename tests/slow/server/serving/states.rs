@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use roster_engine::{
     node::{Input, Write, WriteOperation},
-    serving::{DataState, Fence},
+    serving::{DataState, Fence, RaftFacts},
 };
 use roster_engine_test_support::{data_state, fenced};
 use roster_model::{
@@ -97,8 +97,23 @@ pub struct Fixture {
 impl Fixture {
     /// Starts a node with the [`OLD`] data. It is healthy, unless the state is `Loading`.
     pub async fn start(state: State) -> Self {
+        Self::start_with(state, |_| {}).await
+    }
+
+    /// Starts a healthy node for [`Self::report_restore`], with leases that a test can wait for.
+    pub async fn start_with_short_leases() -> Self {
+        let leases = "java=15s,go=15s,python=15s,rust=15s,csharp=15s,other=15s";
+        Self::start_with(State::Data(DataState::Current, Peer::None), |settings| {
+            settings.node_down_lease = Some(leases.parse().expect("leases"));
+            settings.reconnect_lease = Some(leases.parse().expect("leases"));
+        })
+        .await
+    }
+
+    async fn start_with(state: State, change: impl FnOnce(&mut RawSettings)) -> Self {
         let node = EmbeddedNode::start_with_dns_and(|settings| {
             tolerate_delays(settings);
+            change(settings);
             if state == State::Loading {
                 join(settings, SILENT_MEMBERS[0]);
             }
@@ -152,6 +167,14 @@ impl Fixture {
             State::Data(data, _) => self.give(data_state(data)),
             State::Fenced(fence, _) => self.give(fenced(fence)),
         }
+    }
+
+    /// Begins the wait for registrations, which ends by itself after a lease.
+    pub fn report_restore(&self) {
+        self.give(Input::Raft(RaftFacts {
+            is_restored: true,
+            ..RaftFacts::default()
+        }));
     }
 
     /// Makes the node healthy again.
