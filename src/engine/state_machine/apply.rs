@@ -93,8 +93,8 @@ impl State {
         )
     }
 
-    /// If `proposal` creates a service, the proposal that must first remove the settings of an
-    /// earlier service of that name. They would expire soon, but the new one must not inherit them.
+    /// If `proposal` creates a service, the proposal that must first remove what is stored of an
+    /// earlier, expired service of that name. It would be removed soon, but blocks the creation.
     pub fn removal_of_old_service(&self, proposal: &Proposal) -> Option<Proposal> {
         let Proposal::Metadata(MetadataOperation::Create { service, .. }) = proposal else {
             return None;
