@@ -146,8 +146,8 @@ fn format_summary(cluster: &ClusterStatus, health: &ClusterHealth, wide: bool) -
             && raft.cluster_version < node.max_cluster_version
         {
             lines.push(
-                "the upgrade is not finished, and can be rolled back until you run \
-                 `roster cluster finish-upgrade`"
+                "the upgrade is not finished; run `roster cluster finish-upgrade` when you trust \
+                 the new release"
                     .to_owned(),
             );
         }

@@ -34,7 +34,7 @@ pub(crate) fn is_used_in(dir: &Path) -> Result<bool, StoreError> {
 pub(crate) fn migrate(store: Store, dir: &Path, keys: &KeyRing) -> Result<(), StoreError> {
     tracing::info!("migrating the store from format 6");
     rewrite::rewrite(store, dir, keys)?;
-    tracing::info!("the store is migrated; releases before 1.0.0-rc.3 can no longer open it");
+    tracing::info!("the store is migrated; older releases can no longer use it");
     Ok(())
 }
 
