@@ -12,8 +12,8 @@ use clap::Args;
 use roster_model::{CommittedKey, CommittedValue, limits::BATCH_TIMEOUT};
 use roster_ops::{names::nearest, restore::restore_stage};
 use roster_schema::{
-    EndpointRequest, RestoreAction, RestoreNamespaceRequest, RestoredValue, ValueKind,
-    endpoints::RESTORE_NAMESPACE,
+    EndpointRequest, NoInput, RestoreAction, RestoreNamespaceRequest, RestoredValue, ValueKind,
+    endpoints::{LIST_NAMESPACES, RESTORE_NAMESPACE},
 };
 use roster_store::{encryption::KeyRing, read_snapshot};
 use roster_wire::raft::{encode_value, encode_values};
@@ -57,6 +57,16 @@ impl RestoreNamespaceArgs {
     pub(super) async fn run(&self) -> anyhow::Result<ExitCode> {
         let mut values = read_namespace(&self.file, &self.keys.load()?, &self.namespace)?;
         if !self.names.is_empty() {
+            // A deleted namespace comes back with what is restored into it.
+            let namespaces = self
+                .target
+                .call(LIST_NAMESPACES, &NoInput)
+                .await?
+                .namespaces;
+            let mut known = namespaces.iter();
+            if known.any(|namespace| namespace.id == self.namespace && namespace.created) {
+                values.retain(|value| !matches!(value, CommittedValue::Namespace(_)));
+            }
             select(&mut values, &self.names)?;
         }
 
@@ -181,13 +191,13 @@ fn owner_of(value: &CommittedValue) -> Option<(String, String)> {
     }
 }
 
-/// Keeps only the values of the configs and services with these `names`. Fails if the backup does
-/// not have one of them.
+/// Drops the values of all configs and services but those with these `names`. Fails if the backup
+/// does not have one of them.
 fn select(values: &mut Vec<CommittedValue>, names: &[String]) -> anyhow::Result<()> {
     let mut known = BTreeSet::new();
     values.retain(|value| {
         let Some((group, name)) = owner_of(value) else {
-            return false;
+            return true;
         };
         let spellings = [format!("{group}/{name}"), name];
         let is_named = spellings.iter().any(|spelling| names.contains(spelling));

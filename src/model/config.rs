@@ -274,6 +274,18 @@ impl Config {
             == (&other.content, &other.attributes, &other.audience)
     }
 
+    /// Like [`Self::has_same_content`], but a missing attribute equals an empty one. A restored
+    /// version has empty attributes where the original had none.
+    pub fn is_equivalent_to(&self, other: &Self) -> bool {
+        let explicit = |config: &Self| {
+            let mut attributes = config.attributes.clone();
+            attributes.make_explicit();
+            attributes
+        };
+        (&self.content, &self.audience) == (&other.content, &other.audience)
+            && explicit(self) == explicit(other)
+    }
+
     /// Rejects a content of only white space, as Nacos does. It usually comes from a variable that
     /// is not set, and clients take it for a config without any values. This is no part of
     /// [`Config::check`], so that such a config can still be imported, copied and restored.

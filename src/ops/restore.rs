@@ -200,7 +200,7 @@ fn is_gray_release(value: &CommittedValue) -> bool {
 /// can skip the write.
 fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
     match (one, other) {
-        (CommittedValue::Config(one), CommittedValue::Config(other)) => one.has_same_content(other),
+        (CommittedValue::Config(one), CommittedValue::Config(other)) => one.is_equivalent_to(other),
         (
             CommittedValue::Override { value: one, .. },
             CommittedValue::Override { value: other, .. },

@@ -231,3 +231,27 @@ async fn a_publish_keeps_the_description_and_the_tags_that_it_does_not_mention()
     assert_eq!(shown().await, json!(["erased", "", null]));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_by_name_brings_its_namespace_back_and_can_be_repeated() {
+    let node = EmbeddedNode::start().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let run = async |words: &str| roster(&node, dir.path(), words).await.expect(words);
+    let config = format!("{V1}?group=SHOP&dataId=a&tenant=shop");
+    let restore = "backup restore-namespace all.backup shop a";
+    create_namespace(&node, "shop").await;
+    node.ok("POST", &format!("{config}&content=1")).await;
+    run("backup create all.backup").await;
+
+    node.ok("DELETE", &config).await;
+    run("namespace delete shop").await;
+    let restored = run(restore).await;
+    assert!(restored.contains("restored 2 of 2"), "{restored}");
+
+    node.ok("POST", &format!("{config}&content=1&desc=new"))
+        .await;
+    run(&format!("{restore} --overwrite")).await;
+    let repeated = run(restore).await;
+    assert!(repeated.contains("restored 0 of 1"), "{repeated}");
+    node.stop().await;
+}

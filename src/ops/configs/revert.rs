@@ -253,10 +253,8 @@ impl RequestChange<'_> {
 
 /// Whether two versions have the same content and attributes, or are both absent.
 fn is_same(one: Option<&Config>, other: Option<&Config>) -> bool {
-    // A restore turns missing attributes into empty ones.
-    let normalized = |config: &Config| restored_version(config.clone(), ChangedBy::default());
     match (one, other) {
-        (Some(one), Some(other)) => normalized(one).has_same_content(&normalized(other)),
+        (Some(one), Some(other)) => one.is_equivalent_to(other),
         _ => one.is_none() && other.is_none(),
     }
 }
