@@ -253,6 +253,8 @@ async fn require_service(context: &Context, key: &Authorized<ServiceKey>) -> Api
     let Some(silent) = absence(context, || context.api.look_up_service(key, None)).await? else {
         return Ok(());
     };
+    // After a restore, its providers may not have registered again yet.
+    context.api.policy().check_registered(None)?;
     namespace(context, &key.namespace).await?;
     Err(service_not_found(context, key)
         .await
