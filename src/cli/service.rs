@@ -5,8 +5,9 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use roster_process::terminal::say;
 use roster_schema::{
-    FoundService, InstanceAvailability, InstancePageParams, ProtectionRequest, ServiceListParams,
-    ServiceReference, ServiceSearchParams, ServiceSearchResult, endpoints,
+    ErrorCode, FoundService, InstanceAvailability, InstancePageParams, ProtectionRequest,
+    ServiceListParams, ServiceParams, ServiceReference, ServiceSearchParams, ServiceSearchResult,
+    endpoints,
 };
 use serde_json::json;
 
@@ -15,6 +16,7 @@ use crate::{
     plan::PlanArgs,
     probe::{self, CheckArgs},
     row, table, warn_if_filtered, warn_of_missing_nodes,
+    wrong_names::IgnoreNotFound,
 };
 
 #[derive(Subcommand)]
@@ -90,6 +92,20 @@ pub(super) enum ServiceCommand {
         target: ApiArgs,
     },
     Check(Box<CheckArgs>),
+    /// Delete a service that has no instances, with its settings.
+    #[command(visible_alias = "remove")]
+    Delete {
+        /// Name of the service, without its group.
+        service: String,
+        #[command(flatten)]
+        place: ServiceGroup,
+        #[command(flatten)]
+        plan: PlanArgs,
+        #[command(flatten)]
+        target: ApiArgs,
+        #[command(flatten)]
+        missing: IgnoreNotFound,
+    },
 }
 
 /// Runs a subcommand of `roster service`.
@@ -132,7 +148,32 @@ pub(super) async fn run(command: ServiceCommand) -> anyhow::Result<ExitCode> {
             }
             set_protect_threshold(service, threshold, &plan, &target).await
         }
+        ServiceCommand::Delete {
+            service,
+            place,
+            plan,
+            target,
+            missing,
+        } => missing.apply(
+            &[ErrorCode::ServiceNotFound],
+            remove(place.reference(&service), &plan, &target).await,
+        ),
     }
+}
+
+async fn remove(
+    service: ServiceReference,
+    plan: &PlanArgs,
+    target: &ApiArgs,
+) -> anyhow::Result<ExitCode> {
+    let params = ServiceParams { service };
+    let call = plan.call(target, endpoints::DELETE_SERVICE, &params);
+    let Some(answer) = call.await? else {
+        return Ok(ExitCode::SUCCESS);
+    };
+
+    let name = &params.service.service;
+    target.report(&answer, &format!("removed the service {name}"))
 }
 
 /// Prints the protection threshold of a service.

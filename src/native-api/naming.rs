@@ -21,7 +21,7 @@ use roster_ops::{disabled::availability, reads::AllServices};
 use roster_schema::{
     CHANGED, ChangeResponse, DeregistrationParams, DeregistrationResponse, ErrorCode, InstanceList,
     InstanceListParams, ProtectionRequest, ProtectionResponse, RegistrationRequest,
-    ServiceInstance, ServiceList, ServiceListEntry, ServiceListParams,
+    ServiceInstance, ServiceList, ServiceListEntry, ServiceListParams, ServiceParams,
 };
 use roster_wire::EncodedList;
 use serde::Deserialize;
@@ -329,6 +329,17 @@ fn check_owner(
                 port,
             },
         ))
+}
+
+/// `DELETE /roster/v1/services`: removes a service that has no instances, with its settings.
+pub(crate) async fn remove_service(
+    context: &Context,
+    params: ServiceParams,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
+    let service = resolve::service(context, &params.service).await?;
+    let service = service.into_inner();
+    let proposal = Proposal::Metadata(MetadataOperation::Remove { service });
+    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }
 
 /// `POST /roster/v1/services/protection`: sets the protection threshold of a service, or removes it

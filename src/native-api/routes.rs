@@ -69,6 +69,7 @@ macro_rules! routes {
 
 routes! {
     LIST_SERVICES => naming::services, ListServices;
+    DELETE_SERVICE => naming::remove_service as Prepared, RemoveService;
     SEARCH_SERVICES => search::search, SearchServices;
     PROTECT_SERVICE => naming::protect as Prepared, ProtectService;
     GET_HEALTH_CHECK => probes::show, GetHealthCheck;

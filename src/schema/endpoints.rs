@@ -7,6 +7,10 @@ use crate::*;
 pub static LIST_SERVICES: Endpoint<ServiceListParams, ServiceList> =
     Endpoint::get("/roster/v1/services");
 
+/// Deletes a service that has no instances, with its settings.
+pub static DELETE_SERVICE: Endpoint<ServiceParams, ChangeResponse> =
+    Endpoint::delete("/roster/v1/services");
+
 /// Finds services by the beginnings of words.
 pub static SEARCH_SERVICES: Endpoint<ServiceSearchParams, ServiceSearchResult> =
     Endpoint::get("/roster/v1/services/search");

@@ -92,3 +92,25 @@ async fn a_namespace_is_deleted_with_its_empty_services() {
     let entry = audit.lines().find(|line| line.contains("naming/db"));
     assert!(entry.is_some_and(|line| line.contains("0.25")), "{audit}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_service_without_instances_is_deleted_with_its_settings() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = NodeProcess::start_single(dir.path().join("data"), &[]).await;
+    run_at(&node, "namespace create shop");
+    configure_and_empty(&node, "db", &["service protect db --threshold 0.25"]);
+
+    run_at(&node, "instance register cart 127.0.0.9:1 -n shop");
+    let delete = ["service", "delete", "cart", "-n", "shop", "--server"];
+    run_command(roster().args(delete).arg(&node.address)).expect_err("has an instance");
+    assert!(exists(&node, "cart").await);
+
+    let preview = run_at(&node, "service delete db -n shop --dry-run");
+    assert!(
+        preview.contains("remove   service shop:DEFAULT_GROUP:db"),
+        "{preview}"
+    );
+    run_at(&node, "service delete db -n shop");
+    assert!(!exists(&node, "db").await);
+    run_at(&node, "service delete db -n shop --ignore-not-found");
+}

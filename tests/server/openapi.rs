@@ -146,6 +146,8 @@ const FAILING_EXAMPLES: &[&str] = &[
     "POST /roster/v1/migration/switch-config",
     "POST /roster/v1/sites",
     "DELETE /roster/v1/sites",
+    // The service of the examples has instances.
+    "DELETE /roster/v1/services",
     "DELETE /roster/v1/cluster/members",
     "DELETE /roster/v1/access/revocations",
 ];
