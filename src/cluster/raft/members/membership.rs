@@ -44,6 +44,8 @@ const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a transfer of leadership may take, and how long one attempt.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(8);
 const TRANSFER_ATTEMPT: Duration = Duration::from_secs(2);
+/// How long the election that a transfer has begun may then take.
+const TRANSFER_ELECTION_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a node that stops waits until another member leads.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a change waits for the change before it.
@@ -623,6 +625,9 @@ impl Group {
         }
 
         Self::ask_to_take_over(running, to).await?;
+        // With slow disks or a busy machine, the election outlasts the request to take over.
+        let elected = running.wait_for_role(|metrics| metrics.current_leader.is_some());
+        let _ = timeout(TRANSFER_ELECTION_TIMEOUT, elected).await;
 
         match running.leader() {
             Some((id, _)) if id == to => Ok(id),

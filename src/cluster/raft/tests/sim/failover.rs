@@ -358,6 +358,24 @@ fn transfer_to(cluster: &Cluster, node: usize) -> MemberChange {
     MemberChange::Transfer(Some(address(&cluster.name(node)).into()))
 }
 
+#[test]
+fn a_transfer_waits_for_a_slow_election() {
+    let (mut cluster, leader, follower) = serving();
+    let transfer = Request::Members(transfer_to(&cluster, follower));
+    let mut answered = cluster.send(leader, transfer).expect("the node runs");
+    cluster.until("the election has begun", BOUND, |cluster| {
+        cluster.seen[leader].leader.is_none()
+    });
+
+    // The former leader learns the result only after its request to take over has timed out.
+    cluster.each_pair(&[leader], &ALL, |a, b| cluster.sim.hold(a, b));
+    cluster.pass(Duration::from_secs(3));
+    cluster.each_pair(&[leader], &ALL, |a, b| cluster.sim.release(a, b));
+
+    cluster.pass(Duration::from_secs(10));
+    assert_eq!(answered.try_recv(), Ok(Answer::Done));
+}
+
 /// Lets `nodes` run for only 0.1 s of each 1.3 s, as far as the other nodes can tell.
 fn starve(cluster: &mut Cluster, nodes: &[usize], periods: usize) {
     for _ in 0..periods {
