@@ -20,8 +20,8 @@ use crate::{
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The shortest wait, for the changes that providers have made just now.
 const LAST_CHANGES: Duration = Duration::from_secs(15);
-/// The log targets of Raft.
-const RAFT_TARGETS: [&str; 2] = ["openraft", "roster_cluster::raft"];
+/// The log targets of Raft and its store.
+const RAFT_TARGETS: [&str; 3] = ["openraft", "roster_cluster::raft", "roster_store"];
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Waits until all nodes and subscribers have the expected lists. After the timeout, which counts
