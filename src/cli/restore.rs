@@ -22,7 +22,10 @@ use serde_json::json;
 use crate::{
     ApiArgs,
     backup::{reject_zip, warn_if_unencrypted},
-    config::revert::{new_changeset_id, revert_hint},
+    config::{
+        archive::is_created,
+        revert::{new_changeset_id, revert_hint},
+    },
     encryption::KeyFileArgs,
     failover::RequestEffect,
     plan::PlanArgs,
@@ -38,7 +41,8 @@ pub(super) struct RestoreNamespaceArgs {
     file: PathBuf,
     /// Namespace ID.
     namespace: String,
-    /// Restore only these configs or services, each as NAME or GROUP/NAME [default: all]
+    /// Restore only these configs or services, each as NAME, GROUP/NAME, config/GROUP/NAME or
+    /// service/GROUP/NAME [default: all]
     names: Vec<String>,
     /// Also replace values that have changed since the backup.
     #[arg(long)]
@@ -63,8 +67,7 @@ impl RestoreNamespaceArgs {
                 .call(LIST_NAMESPACES, &NoInput)
                 .await?
                 .namespaces;
-            let mut known = namespaces.iter();
-            if known.any(|namespace| namespace.id == self.namespace && namespace.created) {
+            if is_created(&namespaces, &self.namespace) {
                 values.retain(|value| !matches!(value, CommittedValue::Namespace(_)));
             }
             select(&mut values, &self.names)?;
@@ -129,8 +132,8 @@ impl RestoreNamespaceArgs {
         }
         if !others.is_empty() {
             hints.push(format!(
-                "to revert values other than configs by hand, see what they were: roster audit \
-                 --operation restoreNamespace -n {}",
+                "only configs can be reverted; the audit trail has the previous state of the other \
+                 values: roster audit --operation restoreNamespace -n {}",
                 self.namespace
             ));
         }
@@ -181,38 +184,52 @@ fn read_namespace(
     Ok(values)
 }
 
-/// The group and the name of the config or the service that a value belongs to.
-fn owner_of(value: &CommittedValue) -> Option<(String, String)> {
-    match value.key() {
-        CommittedKey::Config(key, _) => Some((key.group.to_string(), key.id.to_string())),
-        key => key
-            .service()
-            .map(|service| (service.group.to_string(), service.name.to_string())),
-    }
+/// The names of the config or the service that a value belongs to, from the shortest to the unique
+/// one: `NAME`, `GROUP/NAME` and `KIND/GROUP/NAME`.
+fn owner_names(value: &CommittedValue) -> Option<[String; 3]> {
+    let key = value.key();
+    let (kind, group, name) = match &key {
+        CommittedKey::Config(config, _) => ("config", &config.group, &config.id),
+        key => {
+            let service = key.service()?;
+            ("service", &service.group, &service.name)
+        }
+    };
+    Some([
+        name.to_string(),
+        format!("{group}/{name}"),
+        format!("{kind}/{group}/{name}"),
+    ])
 }
 
-/// Drops the values of all configs and services but those with these `names`. Fails if the backup
-/// does not have one of them.
+/// Drops the values of all configs and services but those with these `names`. Fails unless each
+/// name matches exactly one config or service of the backup.
 fn select(values: &mut Vec<CommittedValue>, names: &[String]) -> anyhow::Result<()> {
-    let mut known = BTreeSet::new();
-    values.retain(|value| {
-        let Some((group, name)) = owner_of(value) else {
-            return true;
-        };
-        let spellings = [format!("{group}/{name}"), name];
-        let is_named = spellings.iter().any(|spelling| names.contains(spelling));
-        known.extend(spellings);
-        is_named
-    });
-
-    let Some(missing) = names.iter().find(|name| !known.contains(*name)) else {
-        return Ok(());
-    };
-    let problem = format!("the backup has no config or service {missing} in this namespace");
-    match nearest(missing, known.iter()) {
-        Some(meant) => bail!("{problem}. Did you mean {}?", printable(meant)),
-        None => bail!(problem),
+    let mut owners = BTreeMap::<String, BTreeSet<String>>::new();
+    for [name, in_group, unique] in values.iter().filter_map(owner_names) {
+        for spelling in [name, in_group, unique.clone()] {
+            owners.entry(spelling).or_default().insert(unique.clone());
+        }
     }
+
+    let mut selected = BTreeSet::new();
+    for name in names {
+        let Some(matches) = owners.get(name) else {
+            let problem = format!("the backup has no config or service {name} in this namespace");
+            match nearest(name, owners.keys()) {
+                Some(meant) => bail!("{problem}. Did you mean {}?", printable(meant)),
+                None => bail!(problem),
+            }
+        };
+        if matches.len() > 1 {
+            let choices: Vec<_> = matches.iter().map(|unique| printable(unique)).collect();
+            bail!("{name} is ambiguous. Use one of {}", choices.join(", "));
+        }
+        selected.extend(matches);
+    }
+
+    values.retain(|value| owner_names(value).is_none_or(|[.., unique]| selected.contains(&unique)));
+    Ok(())
 }
 
 /// Takes the values for one request. `None` if there are no more.

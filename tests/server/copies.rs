@@ -255,3 +255,35 @@ async fn a_restore_by_name_brings_its_namespace_back_and_can_be_repeated() {
     assert!(repeated.contains("restored 0 of 1"), "{repeated}");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_by_name_replaces_only_what_is_named() {
+    let node = EmbeddedNode::start().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let run = async |words: &str| roster(&node, dir.path(), words).await;
+    let config = |group: &str| format!("{V1}?group={group}&dataId=cart");
+    let publish = async |content: &str| {
+        for group in ["SHOP", "WEB"] {
+            let path = format!("{}&content={content}", config(group));
+            node.ok("POST", &path).await;
+        }
+    };
+    let service = "/nacos/v1/ns/service?serviceName=cart&groupName=SHOP&protectThreshold=0.5";
+    node.ok("POST", service).await;
+    publish("old").await;
+    run("backup create all.backup").await.expect("a backup");
+    publish("new").await;
+
+    let restore = "backup restore-namespace all.backup public --overwrite";
+    for name in ["cart", "SHOP/cart"] {
+        let error = run(&format!("{restore} {name}")).await.expect_err(name);
+        assert!(error.contains("service/SHOP/cart"), "{error}");
+    }
+    assert_eq!(node.ok("GET", &config("SHOP")).await, "new");
+
+    let restored = run(&format!("{restore} config/SHOP/cart")).await;
+    restored.expect("the name is unique");
+    assert_eq!(node.ok("GET", &config("SHOP")).await, "old");
+    assert_eq!(node.ok("GET", &config("WEB")).await, "new");
+    node.stop().await;
+}

@@ -119,7 +119,7 @@ pub(super) struct ImportContent {
 }
 
 /// Whether the namespace `id` is the default one, or was created.
-fn is_created(namespaces: &[NamespaceEntry], id: &str) -> bool {
+pub(crate) fn is_created(namespaces: &[NamespaceEntry], id: &str) -> bool {
     id == DEFAULT_NAMESPACE
         || namespaces
             .iter()

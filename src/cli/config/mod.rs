@@ -2,7 +2,7 @@
 //! and `import`, and `listeners.rs` has `listeners` and `--wait`. `revert.rs` has `revert`, and
 //! `sql_dump.rs` reads SQL dumps.
 
-mod archive;
+pub(crate) mod archive;
 mod directory;
 mod listeners;
 pub(crate) mod revert;
