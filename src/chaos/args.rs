@@ -49,6 +49,9 @@ pub struct ChaosArgs {
     /// At the end all are upgraded
     #[arg(long, value_name = "BINARY")]
     pub(crate) previous: Option<PathBuf>,
+    /// Stop all nodes for each upgrade and rollback, because the two releases cannot form a cluster
+    #[arg(long, requires = "previous")]
+    pub(crate) all_at_once: bool,
 
     // Unlike other commands, this one ignores ROSTER_SERVER: nobody must test a cluster by
     // accident.

@@ -76,12 +76,14 @@ pub(crate) struct ChaosCluster {
     /// The advertised addresses of the voters, separated by commas.
     peers: String,
     pub previous: Option<PathBuf>,
+    /// Whether all nodes must stop before one gets another release.
+    pub switches_all_at_once: bool,
 }
 
 impl ChaosCluster {
     /// Starts the nodes, and waits until they are ready. They use the proxy and the preloaded
     /// library if these work here.
-    pub(crate) async fn start(size: ClusterSize, platform: &Platform) -> Result<Self> {
+    pub(crate) async fn start(size: ClusterSize, platform: &Platform, switches_all_at_once: bool) -> Result<Self> {
         let count = size.nodes();
         let ports = free_ports(count)?;
         // The last place is for a foreign node.
@@ -116,6 +118,7 @@ impl ChaosCluster {
             network_lock: Arc::new(Semaphore::new(1)),
             has_proxy: platform.proxy.is_ok(),
             previous: platform.previous.clone(),
+            switches_all_at_once,
         };
 
         for number in 0..count {

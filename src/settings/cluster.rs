@@ -28,8 +28,7 @@ pub struct ClusterSettings {
     pub name: String,
     /// The shared secret. Nodes that do not know it are rejected.
     pub secret: Option<SecretSetting>,
-    /// The certificate of this node for other nodes, its key, and the CA of all nodes. Then the
-    /// nodes use TLS.
+    /// The certificate of this node for other nodes, its key, and the CA of all nodes.
     pub tls: Option<TlsFiles>,
     /// While the secret changes: the one that some nodes still have.
     pub previous_secret: Option<SecretSetting>,

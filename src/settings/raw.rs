@@ -192,8 +192,8 @@ settings! {
     tls_client_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Reject clients without a certificate; the Rust SDK cannot present one [default: false]
     tls_client_certificate_required: bool = false;
-    /// PEM file with the certificate of this node for other nodes; enables TLS between nodes, with
-    /// certificates for both sides [default: none]
+    /// PEM file with the certificate of this node for other nodes, which then need certificates
+    /// too [default: none]
     peer_certificate_file: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// PEM file with the private key of peer_certificate_file [default: none]
     peer_key_file: OptionalSetting<PathBuf> = OptionalSetting(None);

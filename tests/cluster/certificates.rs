@@ -120,10 +120,10 @@ async fn nodes_with_certificates_form_a_cluster_and_nobody_else_gets_in() {
     })
     .await;
 
-    // A node without TLS cannot join.
+    // A node without a certificate cannot join.
     let stranger = NodeProcess::start_in(data.path().join("stranger"), Some(&first.address));
 
-    let reason = "one of the two nodes uses TLS and the other does not";
+    let reason = "one of the two nodes has a certificate and the other does not";
     eventually(reason, async || {
         first.log().contains(reason) && stranger.log().contains(reason)
     })

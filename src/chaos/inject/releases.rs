@@ -3,12 +3,18 @@
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
+use futures_util::future::try_join_all;
 use roster_model::ClusterVersion;
 use roster_schema::{NoInput, endpoints};
 use tokio::time::sleep;
 
 use super::{Injection, Injector, name};
-use crate::{nodes::Release, target::READY, wait::retry};
+use crate::{
+    judge::Effect,
+    nodes::{ChaosNode, Release},
+    target::READY,
+    wait::retry,
+};
 
 /// How long a node leads after it got another release. Only a leader sends its log and its
 /// snapshots to the others.
@@ -47,11 +53,34 @@ impl Injector {
         release: Release,
         transfer: Duration,
     ) -> Result<bool> {
-        *self.nodes.all[node].release.lock() = release;
-        self.terminate(node).await?;
+        let has_release = *self.nodes.all[node].release.lock() == release;
+        if self.nodes.switches_all_at_once && !has_release {
+            self.restart_all_as(release).await?;
+        } else {
+            *self.nodes.all[node].release.lock() = release;
+            self.terminate(node).await?;
+        }
+
         let leads = self.nodes.make_leader(node, transfer).await;
         sleep(LEADS).await;
         Ok(leads)
+    }
+
+    /// Stops all nodes with SIGTERM, and then starts them with `release`.
+    async fn restart_all_as(&self, release: Release) -> Result<()> {
+        let numbers = 0..self.nodes.all.len();
+        let _outages: Vec<_> = numbers
+            .clone()
+            .map(|node| self.journal.outage(node, Effect::Down))
+            .collect();
+        let statuses = try_join_all(self.nodes.all.iter().map(ChaosNode::terminate)).await?;
+
+        for (node, status) in numbers.zip(statuses) {
+            ensure!(status.success(), "{} exited with {status}", name(node));
+            *self.nodes.all[node].release.lock() = release;
+            self.nodes.launch(node)?;
+        }
+        self.target.all_ready().await
     }
 
     /// Restarts each node with this binary, and makes it the leader once. Shows that a rollback is

@@ -1,12 +1,13 @@
 //! The handshake: mutual authentication of two nodes.
 //!
-//! With certificates, the connection first becomes a TLS connection. Then both nodes send a `Hello`
-//! with random bytes, and a proof that they know the secret of the cluster. The secret itself is
-//! never sent. `proto/peer.proto` describes the steps.
+//! Both nodes send a `Hello`. Then each proves that it knows the secret of the cluster, without
+//! sending it. With certificates, TLS begins before the `Hello`s, and otherwise after them.
+//! `proto/peer.proto` describes the steps.
 //!
 //! Promises:
-//! - A proof is only valid on its own connection, from its own side, and together with both
-//!   unchanged `Hello`s.
+//! - The proofs, and everything after them, are encrypted.
+//! - A proof is only valid on its own TLS connection, from its own side, and together with both
+//!   unchanged `Hello`s. So a relay cannot end TLS and pass the proofs on.
 //! - A node that accepts a connection proves nothing until the caller has proved that it knows the
 //!   secret.
 
@@ -22,7 +23,7 @@ use prost::Message;
 use ring::hmac;
 use roster_engine::membership::Cluster;
 use roster_model::{Incarnation, NodeId};
-use roster_runtime::random_bits;
+use roster_net::tls::ChannelBinding;
 use roster_wire::{
     peer::{MessageError, PROTOCOL_VERSION, decode_incarnation, encode_incarnation},
     proto::{peer as proto, peer::handshake::Step},
@@ -30,13 +31,12 @@ use roster_wire::{
 use thiserror::Error;
 use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
 use tokio_io_timeout::TimeoutStream;
-use tokio_rustls::rustls;
-use tokio_util::either::Either;
+use tokio_rustls::{TlsStream, rustls};
 use tonic::{Code, Status};
 
 use crate::peer::{
     IDLE_TIMEOUT, PeerSettings,
-    tls::{PeerSocket, PeerStream, PeerTls, PeerTlsError, check_caller_certificate},
+    tls::{PeerSocket, PeerStream, PeerTls, PeerTlsError, binding_of, check_caller_certificate},
 };
 
 /// The maximum number of bytes of a step. HTTP and TLS begin with bytes that would be a greater
@@ -108,9 +108,6 @@ pub(crate) enum HandshakeError {
     /// The connection ended.
     #[error("the connection ended during the handshake: {0}")]
     Ended(io::ErrorKind),
-    /// The system has no random numbers.
-    #[error("no handshake is possible without random numbers: {0}")]
-    Random(#[from] getrandom::Error),
 }
 
 impl From<io::Error> for HandshakeError {
@@ -126,19 +123,6 @@ impl From<io::Error> for HandshakeError {
 }
 
 impl HandshakeError {
-    /// The error for a rejection by the other node, which gave the reason `why`.
-    fn from_rejection(why: &str) -> Self {
-        // Up to version 6 of the protocol, a node names its version without saying what to do.
-        if let Some((_, version)) = why.split_once("protocol, and this node speaks version ")
-            && let Ok(version) = version.parse()
-        {
-            return Self::Version(version);
-        }
-
-        // The reason goes into the log, and the other side may be anybody.
-        Self::RejectedByPeer(why.replace(char::is_control, " "))
-    }
-
     /// The gRPC status for this error.
     pub(super) fn status(&self) -> Status {
         let code = match self {
@@ -165,6 +149,8 @@ pub(super) struct NodeCredentials {
     /// Usually one. While the secret changes or certificates are introduced there are more, the
     /// preferred one first.
     methods: Vec<AuthenticationMethod>,
+    /// For the methods without a certificate.
+    anonymous_tls: Result<PeerTls, PeerTlsError>,
     unprotected: bool,
     this: Incarnation,
     address: CompactString,
@@ -174,7 +160,7 @@ pub(super) struct NodeCredentials {
 pub(super) struct AuthenticationMethod {
     /// The secret of the cluster.
     key: hmac::Key,
-    tls: Option<Arc<PeerTls>>,
+    certificate: Option<Arc<PeerTls>>,
 }
 
 /// The two ends of a connection.
@@ -190,15 +176,27 @@ struct Hellos {
     listener: Bytes,
 }
 
-impl Hellos {
-    /// The bytes that `side` signs as its proof. They contain the side and both `Hello`s, so a
-    /// proof can be neither reflected nor replayed.
+/// What the proofs of a connection cover.
+struct Transcript {
+    binding: ChannelBinding,
+    hellos: Hellos,
+}
+
+impl Transcript {
+    fn new<S>(socket: &TlsStream<S>, hellos: Hellos) -> Result<Self, PeerTlsError> {
+        let binding = binding_of(socket)?;
+        Ok(Self { binding, hellos })
+    }
+
+    /// The bytes that `side` signs as its proof. It can be neither reflected, replayed nor relayed.
     fn signed_by(&self, side: HandshakeSide) -> Vec<u8> {
+        let Hellos { caller, listener } = &self.hellos;
         [
             &[side as u8],
-            &(self.caller.len() as u64).to_be_bytes()[..],
-            &self.caller,
-            &self.listener,
+            &self.binding[..],
+            &(caller.len() as u64).to_be_bytes(),
+            caller,
+            listener,
         ]
         .concat()
     }
@@ -206,24 +204,24 @@ impl Hellos {
 
 impl NodeCredentials {
     /// Derives the accepted authentication methods from the settings: the current secret, the
-    /// previous secret, and, while TLS is optional, both without TLS.
+    /// previous secret, and, while certificates are optional, both without a certificate.
     pub(super) fn new(settings: &PeerSettings, cluster: &Cluster) -> Self {
         let mut secrets = vec![&settings.secret];
         secrets.extend(&settings.previous_secret);
-        let allows_plain = settings.tls.is_some() && settings.is_tls_optional;
+        let allows_secret_only = settings.tls.is_some() && settings.is_tls_optional;
 
-        // The methods are tried in this order, so those that give up TLS come last.
+        // The methods are tried in this order, so those that give up the certificate come last.
         let mut methods = Vec::new();
         let mut fallbacks = Vec::new();
         for secret in secrets {
             let key = hmac::Key::new(hmac::HMAC_SHA256, secret.0.as_bytes());
             methods.push(AuthenticationMethod {
                 key: key.clone(),
-                tls: settings.tls.clone(),
+                certificate: settings.tls.clone(),
             });
             // Without a certificate, only a secret keeps strangers out.
-            if allows_plain && !secret.0.is_empty() {
-                fallbacks.push(AuthenticationMethod { key, tls: None });
+            if allows_secret_only && !secret.0.is_empty() {
+                fallbacks.push(AuthenticationMethod { key, certificate: None });
             }
         }
         methods.append(&mut fallbacks);
@@ -231,6 +229,7 @@ impl NodeCredentials {
         Self {
             cluster: settings.cluster.clone(),
             methods,
+            anonymous_tls: PeerTls::anonymous(),
             unprotected: settings.unprotected,
             this: cluster.this,
             address: cluster.address.clone(),
@@ -243,8 +242,7 @@ impl NodeCredentials {
         &self.methods
     }
 
-    /// Does the handshake on a connection that this node opened: starts TLS if `method` uses it,
-    /// and both nodes prove that they know the cluster secret. Returns the connection, ready for
+    /// Does the handshake on a connection that this node opened. Returns the connection, ready for
     /// gRPC, and the node that answers.
     pub(super) async fn as_caller<S>(
         &self,
@@ -254,30 +252,28 @@ impl NodeCredentials {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let socket = peer_socket(socket);
-        let mut socket = match &method.tls {
-            None => Either::Left(socket),
-            Some(tls) => Either::Right(Box::new(tls.call(socket).await?)),
+        let mut socket = peer_socket(socket);
+        let ((hellos, node), mut socket) = if let Some(tls) = &method.certificate {
+            let mut socket = tls.call(socket).await?;
+            (self.greet(&mut socket).await?, socket)
+        } else {
+            let greeted = self.greet(&mut socket).await?;
+            (greeted, self.anonymous_tls()?.call(socket).await?)
         };
 
-        let caller = self.hello()?;
-        send(&mut socket, Step::Hello(caller.clone())).await?;
-        let listener = receive_hello(&mut socket).await?;
-        let node = self.check_hello(&listener)?;
-
         // Both sides prove that they have the secret, the caller first.
-        let hellos = Hellos { caller, listener };
-        let own_proof = method.prove(HandshakeSide::Caller, &hellos);
+        let transcript = Transcript::new(&socket, hellos)?;
+        let own_proof = method.prove(HandshakeSide::Caller, &transcript);
         send(&mut socket, Step::Proof(own_proof)).await?;
         let proof = receive_proof(&mut socket).await?;
-        method.verify(HandshakeSide::Listener, &hellos, &proof)?;
+        method.verify(HandshakeSide::Listener, &transcript, &proof)?;
 
         Ok((socket, node))
     }
 
-    /// Does the handshake on a connection that another node opened, with TLS if the settings demand
-    /// or allow it. Returns the connection, ready for gRPC, and the calling node, which need not be
-    /// a member. A rejected caller is sent the reason.
+    /// Does the handshake on a connection that another node opened. Returns the connection, ready
+    /// for gRPC, and the calling node, which need not be a member. A rejected caller is sent the
+    /// reason.
     pub(super) async fn as_listener<S>(
         &self,
         socket: S,
@@ -285,9 +281,9 @@ impl NodeCredentials {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        // The first byte tells whether the caller speaks TLS.
+        // A caller with a certificate begins with TLS, and any other with its `Hello`.
         let mut socket = peer_socket(socket);
-        let is_tls = socket
+        let has_certificate = socket
             .fill_buf()
             .await?
             .first()
@@ -296,72 +292,99 @@ impl NodeCredentials {
         // If this node does not allow the caller's choice, it goes on with its preferred method.
         // The handshake then fails with an error that explains the mismatch.
         let method = self
-            .methods
-            .iter()
-            .find(|method| method.tls.is_some() == is_tls)
+            .methods_with(has_certificate)
+            .next()
             .unwrap_or(&self.methods[0]);
-        let mut socket = match &method.tls {
-            None => Either::Left(socket),
-            Some(tls) => Either::Right(Box::new(tls.answer(socket).await?)),
+        let ((hellos, node), mut socket) = if let Some(tls) = &method.certificate {
+            let mut socket = tls.answer(socket).await?;
+            let certificate = check_caller_certificate(&socket);
+            let welcomed = self.welcome(&mut socket, certificate).await;
+            (report_rejection(&mut socket, welcomed).await?, socket)
+        } else {
+            let welcomed = self.welcome(&mut socket, Ok(())).await;
+            let welcomed = report_rejection(&mut socket, welcomed).await?;
+            (welcomed, self.anonymous_tls()?.answer(socket).await?)
         };
 
-        match self.check_caller(&mut socket).await {
-            Ok(caller) => Ok((socket, caller)),
-            Err(rejection) => {
-                // The caller may be gone.
-                let _ = send(&mut socket, Step::Refusal(rejection.to_string())).await;
-                Err(rejection)
-            }
-        }
+        let transcript = Transcript::new(&socket, hellos)?;
+        let proven = self.answer_proof(&mut socket, &transcript, has_certificate).await;
+        report_rejection(&mut socket, proven).await?;
+        Ok((socket, node))
     }
 
-    /// The listener's steps of the handshake: exchanges `Hello`s, verifies the caller's certificate
-    /// and proof, and only then sends its own proof. Returns the caller.
-    async fn check_caller<S>(
-        &self,
-        socket: &mut PeerStream<S>,
-    ) -> Result<RemoteNode, HandshakeError>
-    where
-        S: AsyncRead + AsyncWrite + Unpin,
-    {
-        let caller = receive_hello(socket).await?;
-        check_caller_certificate(socket)?;
-        let node = self.check_hello(&caller)?;
-        let listener = self.hello()?;
-        send(socket, Step::Hello(listener.clone())).await?;
+    fn methods_with(&self, certificate: bool) -> impl Iterator<Item = &AuthenticationMethod> {
+        self.methods
+            .iter()
+            .filter(move |method| method.certificate.is_some() == certificate)
+    }
 
+    fn anonymous_tls(&self) -> Result<&PeerTls, PeerTlsError> {
+        self.anonymous_tls.as_ref().map_err(Clone::clone)
+    }
+
+    /// The caller's part in the exchange of `Hello`s. Also returns who the listener claims to be.
+    async fn greet(
+        &self,
+        socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    ) -> Result<(Hellos, RemoteNode), HandshakeError> {
+        let caller = self.hello();
+        send(socket, Step::Hello(caller.clone())).await?;
+        let listener = receive_hello(socket).await?;
+        let node = self.check_hello(&listener)?;
+        Ok((Hellos { caller, listener }, node))
+    }
+
+    /// The listener's part in the exchange of `Hello`s. Also returns who the caller claims to be. A
+    /// caller whose `certificate` is wrong gets no `Hello`.
+    async fn welcome(
+        &self,
+        socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        certificate: Result<(), PeerTlsError>,
+    ) -> Result<(Hellos, RemoteNode), HandshakeError> {
+        // Unread bytes would reset the connection before the caller has read the rejection.
+        let caller = receive_hello(socket).await?;
+        certificate?;
+        let node = self.check_hello(&caller)?;
+
+        let listener = self.hello();
+        send(socket, Step::Hello(listener.clone())).await?;
+        Ok((Hellos { caller, listener }, node))
+    }
+
+    /// Verifies the caller's proof, and only then sends the listener's.
+    async fn answer_proof(
+        &self,
+        socket: &mut (impl AsyncRead + AsyncWrite + Unpin),
+        transcript: &Transcript,
+        has_certificate: bool,
+    ) -> Result<(), HandshakeError> {
         // The caller may have the current secret or the previous one.
-        let hellos = Hellos { caller, listener };
         let proof = receive_proof(socket).await?;
-        let is_tls = matches!(socket, Either::Right(_));
-        let is_proven = |method: &AuthenticationMethod| {
+        let is_proven = |method: &&AuthenticationMethod| {
             method
-                .verify(HandshakeSide::Caller, &hellos, &proof)
+                .verify(HandshakeSide::Caller, transcript, &proof)
                 .is_ok()
         };
         let method = self
-            .methods
-            .iter()
-            .find(|method| method.tls.is_some() == is_tls && is_proven(method))
+            .methods_with(has_certificate)
+            .find(is_proven)
             .ok_or(HandshakeError::Secret)?;
 
-        let own_proof = method.prove(HandshakeSide::Listener, &hellos);
-        send(socket, Step::Proof(own_proof)).await?;
-        Ok(node)
+        let own_proof = method.prove(HandshakeSide::Listener, transcript);
+        send(socket, Step::Proof(own_proof)).await
     }
 
     /// Builds the encoded first message of a handshake: this node's protocol version, cluster,
-    /// address and incarnation, and a new random challenge that keeps old proofs from being
-    /// replayed.
-    fn hello(&self) -> Result<Bytes, HandshakeError> {
+    /// address and incarnation.
+    fn hello(&self) -> Bytes {
         let hello = proto::Hello {
             version: PROTOCOL_VERSION,
             cluster: self.cluster.as_str().into(),
-            challenge: random_bits()?.to_be_bytes().to_vec().into(),
             address: self.address.as_str().into(),
             incarnation: Some(encode_incarnation(self.this)),
+            ..proto::Hello::default()
         };
-        Ok(hello.encode_to_vec().into())
+        hello.encode_to_vec().into()
     }
 
     /// Decodes another node's `Hello`, and returns who it claims to be; its proof is checked later.
@@ -401,8 +424,8 @@ impl NodeCredentials {
 
 impl AuthenticationMethod {
     /// Computes the HMAC by which `side` proves that it knows the cluster secret.
-    fn prove(&self, side: HandshakeSide, hellos: &Hellos) -> Bytes {
-        Bytes::copy_from_slice(hmac::sign(&self.key, &hellos.signed_by(side)).as_ref())
+    fn prove(&self, side: HandshakeSide, transcript: &Transcript) -> Bytes {
+        Bytes::copy_from_slice(hmac::sign(&self.key, &transcript.signed_by(side)).as_ref())
     }
 
     /// Checks that `side` has made `proof` with the cluster secret. The comparison takes constant
@@ -410,10 +433,10 @@ impl AuthenticationMethod {
     fn verify(
         &self,
         side: HandshakeSide,
-        hellos: &Hellos,
+        transcript: &Transcript,
         proof: &[u8],
     ) -> Result<(), HandshakeError> {
-        hmac::verify(&self.key, &hellos.signed_by(side), proof).map_err(|_| HandshakeError::Secret)
+        hmac::verify(&self.key, &transcript.signed_by(side), proof).map_err(|_| HandshakeError::Secret)
     }
 }
 
@@ -424,8 +447,21 @@ fn peer_socket<S: AsyncRead + AsyncWrite>(socket: S) -> PeerSocket<S> {
     socket.set_read_timeout(Some(IDLE_TIMEOUT));
     // HTTP/2 stops reading while it cannot write.
     socket.set_write_timeout(Some(IDLE_TIMEOUT));
-    // The first byte tells whether a caller uses TLS. Longer reads pass by the buffer.
+    // The first byte tells whether a caller has a certificate. Longer reads pass by the buffer.
     BufReader::with_capacity(1, Box::pin(socket))
+}
+
+/// Sends the caller the reason if a step of the listener has failed.
+async fn report_rejection<T>(
+    socket: &mut (impl AsyncWrite + Unpin),
+    result: Result<T, HandshakeError>,
+) -> Result<T, HandshakeError> {
+    let Err(rejection) = result else {
+        return result;
+    };
+    // The caller may be gone.
+    let _ = send(socket, Step::Refusal(rejection.to_string())).await;
+    Err(rejection)
 }
 
 /// Writes one step of the handshake, preceded by its length in two bytes.
@@ -461,7 +497,10 @@ async fn receive(socket: &mut (impl AsyncRead + Unpin)) -> Result<Step, Handshak
         .and_then(|handshake| handshake.step);
 
     match step.ok_or(MessageError::Missing("a step of the handshake"))? {
-        Step::Refusal(why) => Err(HandshakeError::from_rejection(&why)),
+        // The reason goes into the log, and the other side may be anybody.
+        Step::Refusal(why) => Err(HandshakeError::RejectedByPeer(
+            why.replace(char::is_control, " "),
+        )),
         step => Ok(step),
     }
 }

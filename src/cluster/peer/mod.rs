@@ -12,7 +12,7 @@
 //! - Messages that wait for a slow member take a bounded amount of memory.
 //! - A node with another cluster name, protocol version or secret is rejected, with the reason. The
 //!   secret is never sent.
-//! - With certificates, all connections use TLS, and nodes without a certificate for nodes are
+//! - All connections use TLS. With certificates, nodes without a certificate for nodes are
 //!   rejected.
 
 mod authentication;
@@ -62,7 +62,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The timeout of a ping must not end a connection: on a slow link the ping waits behind other
 /// bytes.
 const PING_TIMEOUT: Duration = Duration::from_secs(3_600);
-/// How long a new connection may take until it can be used. With TLS that is five round trips.
+/// How long a new connection may take until it can be used. That is five round trips.
 pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// HTTP/2's flow-control windows of a stream and of a connection, in bytes. They only bound the
@@ -77,7 +77,7 @@ pub struct PeerSettings {
     pub cluster: CompactString,
     /// The secret of the cluster. Nodes with another secret are rejected.
     pub secret: PeerSecret,
-    /// The certificate of this node and the CA of the cluster. Then all connections use TLS.
+    /// The certificate of this node and the CA of the cluster.
     pub tls: Option<Arc<PeerTls>>,
     /// While the secret changes: the one that some nodes still have.
     pub previous_secret: Option<PeerSecret>,

@@ -1,9 +1,12 @@
-//! TLS between nodes. Both sides need a certificate for nodes from the CA of the cluster.
+//! TLS between nodes: with certificates for nodes from the CA of the cluster, or without any.
 
 use std::{pin::Pin, sync::Arc};
 
 use parking_lot::RwLock;
-use roster_net::tls::{NODE_NAME, NodeCertificateError, TlsCredentials, is_node};
+use roster_net::tls::{
+    ChannelBinding, NODE_NAME, NodeCertificateError, TlsCredentials, anonymous, channel_binding,
+    is_node,
+};
 use thiserror::Error;
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio_io_timeout::TimeoutStream;
@@ -11,12 +14,11 @@ use tokio_rustls::{
     TlsAcceptor, TlsConnector, TlsStream,
     rustls::{CertificateError, ClientConfig, Error, ServerConfig, pki_types::ServerName},
 };
-use tokio_util::either::Either;
 
 use crate::peer::HandshakeError;
 
-/// A connection between two nodes, with or without TLS.
-pub(super) type PeerStream<S> = Either<PeerSocket<S>, Box<TlsStream<PeerSocket<S>>>>;
+/// A connection between two nodes. It is always encrypted.
+pub(super) type PeerStream<S> = Box<TlsStream<PeerSocket<S>>>;
 
 /// A socket whose first byte can be peeked at, and which fails when it carries no bytes for long.
 pub(super) type PeerSocket<S> = BufReader<Pin<Box<TimeoutStream<S>>>>;
@@ -24,9 +26,9 @@ pub(super) type PeerSocket<S> = BufReader<Pin<Box<TimeoutStream<S>>>>;
 /// Why two nodes cannot use TLS with each other.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum PeerTlsError {
-    /// Only one of the two nodes uses TLS.
+    /// Only one of the two nodes has a certificate.
     #[error(
-        "one of the two nodes uses TLS and the other does not; all nodes need \
+        "one of the two nodes has a certificate and the other does not; all nodes need \
          peer_certificate_file, peer_key_file and peer_ca_file, or none"
     )]
     OneSided,
@@ -61,7 +63,7 @@ impl From<&Error> for PeerTlsError {
         // The times in an expiry error are dropped. Each distinct error text is logged once, so a
         // text with the current time would be logged at every attempt.
         match error {
-            // The other side does not speak TLS.
+            // The other side begins with its `Hello`, as a node without a certificate does.
             Error::InvalidMessage(_) => Self::OneSided,
             Error::NoCertificatesPresented => Self::NoCertificate,
             Error::InvalidCertificate(Wrong::UnknownIssuer | Wrong::BadSignature) => Self::OtherCa,
@@ -82,7 +84,7 @@ impl From<&Error> for PeerTlsError {
     }
 }
 
-/// The certificate of this node for other nodes, and the CA of the cluster.
+/// How this node starts TLS with other nodes.
 #[derive(Debug)]
 pub struct PeerTls(RwLock<Sides>);
 
@@ -112,6 +114,15 @@ impl PeerTls {
         Sides::new(credentials).map(|sides| Self(RwLock::new(sides)))
     }
 
+    /// Builds the TLS settings of a node without a certificate. They authenticate nobody.
+    pub(super) fn anonymous() -> Result<Self, PeerTlsError> {
+        let (caller, called) = anonymous().map_err(|error| PeerTlsError::from(&error))?;
+        Ok(Self(RwLock::new(Sides {
+            caller: Arc::new(caller),
+            called: Arc::new(called),
+        })))
+    }
+
     /// Uses a renewed certificate and CA for new connections; open connections are unaffected. If
     /// other nodes would not accept the certificate, this fails and the old one stays in use.
     pub fn renew(&self, credentials: &TlsCredentials) -> Result<(), NodeCertificateError> {
@@ -119,35 +130,42 @@ impl PeerTls {
         Ok(())
     }
 
-    /// Does the client side of the TLS handshake on a connection that this node opened. Fails
-    /// unless the other side has a certificate for nodes from the cluster's CA.
-    pub(super) async fn call<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
+    /// Does the client side of the TLS handshake on a connection that this node opened. With
+    /// certificates, it fails unless the other side has one for nodes from the cluster's CA.
+    pub(super) async fn call<S>(&self, socket: S) -> Result<Box<TlsStream<S>>, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let connector = TlsConnector::from(self.0.read().caller.clone());
         let name = ServerName::try_from(NODE_NAME)
             .map_err(|error| PeerTlsError::Failed(error.to_string()))?;
-        Ok(connector.connect(name, socket).await?.into())
+        Ok(Box::new(connector.connect(name, socket).await?.into()))
     }
 
-    /// Does the server side of the TLS handshake. That only proves that the caller has some
+    /// Does the server side of the TLS handshake. That proves at most that the caller has some
     /// certificate from the cluster's CA; [`check_caller_certificate`] checks that it is a node's.
-    pub(super) async fn answer<S>(&self, socket: S) -> Result<TlsStream<S>, HandshakeError>
+    pub(super) async fn answer<S>(&self, socket: S) -> Result<Box<TlsStream<S>>, HandshakeError>
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
         let acceptor = TlsAcceptor::from(self.0.read().called.clone());
-        Ok(acceptor.accept(socket).await?.into())
+        Ok(Box::new(acceptor.accept(socket).await?.into()))
     }
 }
 
-/// Fails unless the caller's certificate was issued for a node. A connection without TLS passes.
-pub(super) fn check_caller_certificate<S>(socket: &PeerStream<S>) -> Result<(), PeerTlsError> {
-    let Either::Right(tls) = socket else {
-        return Ok(());
+/// The value that ties the proofs of the handshake to this connection.
+pub(super) fn binding_of<S>(socket: &TlsStream<S>) -> Result<ChannelBinding, PeerTlsError> {
+    let binding = match socket {
+        TlsStream::Client(socket) => channel_binding(socket.get_ref().1),
+        TlsStream::Server(socket) => channel_binding(socket.get_ref().1),
     };
-    let certificate = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    binding.map_err(|error| PeerTlsError::from(&error))
+}
+
+/// Fails unless the caller's certificate was issued for a node.
+pub(super) fn check_caller_certificate<S>(socket: &TlsStream<S>) -> Result<(), PeerTlsError> {
+    let (_, connection) = socket.get_ref();
+    let certificate = connection.peer_certificates().and_then(<[_]>::first);
     if certificate.is_some_and(is_node) {
         Ok(())
     } else {
@@ -270,13 +288,13 @@ mod tests {
                 caller
                     .as_caller(&caller.methods()[0], one)
                     .await
-                    .map(|(socket, _)| assert!(matches!(socket, Either::Right(_))))
+                    .map(|(socket, _)| assert_eq!(check_caller_certificate(&socket), Ok(())))
             },
             async {
                 called
                     .as_listener(two)
                     .await
-                    .map(|(socket, _)| assert!(matches!(socket, Either::Right(_))))
+                    .map(|(socket, _)| assert_eq!(check_caller_certificate(&socket), Ok(())))
             },
         );
         [greeted, welcomed]
@@ -343,7 +361,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn nodes_with_and_without_tls_say_what_is_wrong() {
+    async fn nodes_with_and_without_a_certificate_say_what_is_wrong() {
         let ca = Authority::new("ours");
         for tls in [[Some(ca.node()), None], [None, Some(ca.node())]] {
             assert_eq!(

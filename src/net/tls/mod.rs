@@ -2,12 +2,14 @@
 //!
 //! This module has no sockets. So every port of a node can use the same certificate.
 
+mod anonymous;
 mod args;
 mod credentials;
 mod files;
 
 use std::sync::Arc;
 
+pub use anonymous::{ChannelBinding, anonymous, channel_binding};
 pub use args::ClientTlsArgs;
 pub use credentials::{
     NODE_NAME, NodeCertificateError, TlsCredentials, chain_expiry, client, is_node,

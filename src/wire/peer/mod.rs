@@ -29,4 +29,4 @@ pub use states::{
 
 /// Version of what is said on the cluster port. Nodes with different ones reject each other, so a
 /// new version means that operators must stop the whole cluster to upgrade it.
-pub const PROTOCOL_VERSION: u32 = 14;
+pub const PROTOCOL_VERSION: u32 = 15;

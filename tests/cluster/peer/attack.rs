@@ -103,6 +103,18 @@ async fn neither_the_secret_nor_a_hash_of_it_is_sent() {
 }
 
 #[tokio::test]
+async fn with_a_secret_only_the_hellos_can_be_read() {
+    let (_both, recordings) = recorded_pair(None).await;
+    for recording in recordings {
+        for bytes in [recording.to_target.lock(), recording.from_target.lock()] {
+            let (_hello, rest) = split_step(&bytes);
+            assert_eq!(rest.first(), Some(&0x16), "TLS follows the hello");
+            assert!(!contains(&bytes, b"PRI *"), "the start of HTTP/2");
+        }
+    }
+}
+
+#[tokio::test]
 async fn with_certificates_nothing_can_be_read() {
     let dir = tempfile::tempdir().expect("a directory");
     let created = roster()
@@ -157,18 +169,19 @@ async fn step(socket: &mut TcpStream) -> Step {
 
 #[tokio::test]
 async fn a_recorded_connection_cannot_be_repeated() {
-    let (both, [_, recording]) = recorded_pair(None).await;
+    let (mut both, [_, recording]) = recorded_pair(None).await;
     let recorded = recording.to_target.lock().clone();
-    let (hello, rest) = split_step(&recorded);
-    let (proof, _) = split_step(rest);
     let mut attacker = TcpStream::connect(both[1].address).await.expect("connects");
-    attacker
-        .write_all(&[hello, proof].concat())
-        .await
-        .expect("sent");
+    attacker.write_all(&recorded).await.expect("sent");
     assert!(matches!(step(&mut attacker).await, Step::Hello(_)));
-    let rejection = "the cluster's peer_secret differs from this node's";
-    assert_eq!(step(&mut attacker).await, Step::Refusal(rejection.into()));
+
+    // An admitted connection would deliver the first message again.
+    let ended = timeout(DEADLINE, attacker.read_to_end(&mut Vec::new())).await;
+    assert!(ended.is_ok(), "the node closes the connection");
+    both[0]
+        .peers
+        .deliver(both[1].incarnation().node, numbered(2));
+    assert_eq!(both[1].said().await.2, numbered(2));
 }
 
 #[tokio::test]

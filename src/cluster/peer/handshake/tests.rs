@@ -93,7 +93,7 @@ async fn a_node_that_cannot_recognize_others_rejects_them() {
         shake(&credentials(1, "a", ""), &unprotected).await,
         [Err(told), Err(HandshakeError::Unprotected)]
     );
-    let hello = credentials(1, "a", "").hello().expect("random numbers");
+    let hello = credentials(1, "a", "").hello();
     assert_eq!(
         unprotected.check_hello(&hello).map(|_| ()),
         Err(HandshakeError::Unprotected),
@@ -103,7 +103,7 @@ async fn a_node_that_cannot_recognize_others_rejects_them() {
 
 #[test]
 fn a_hello_of_another_version_or_without_an_incarnation_is_rejected() {
-    let hello = credentials(1, "a", "s").hello().expect("random numbers");
+    let hello = credentials(1, "a", "s").hello();
     let hello = proto::Hello::decode(hello).expect("a hello");
     let rejection = |hello: proto::Hello| {
         credentials(2, "a", "s")
@@ -145,66 +145,57 @@ async fn a_caller_with_an_older_protocol_is_told_how_to_upgrade() {
     assert!(told.to_string().contains("stop all nodes"), "{told}");
 }
 
-#[tokio::test]
-async fn the_rejection_by_a_listener_with_an_older_protocol_is_recognized() {
-    let why = format!(
-        "the other node speaks version {PROTOCOL_VERSION} of the cluster protocol, and this node \
-         speaks version 6"
-    );
-    let (socket, mut listener) = duplex(10_000);
-    send(&mut listener, Step::Refusal(why))
-        .await
-        .expect("is sent");
-
-    let caller = credentials(1, "a", "s");
-    let rejection = caller.as_caller(&caller.methods[0], socket).await.err();
-    assert_eq!(rejection, Some(HandshakeError::Version(6)));
-}
-
-/// The hellos of two nodes with the same secret, and the caller's proof for them.
-fn proven_hellos() -> (Hellos, Vec<u8>) {
+/// The transcript of two nodes with the same secret, and the caller's proof for it.
+fn proven_transcript() -> (Transcript, Vec<u8>) {
     let (caller, listener) = (credentials(1, "a", "s"), credentials(2, "a", "s"));
-    let hellos = Hellos {
-        caller: caller.hello().expect("random numbers"),
-        listener: listener.hello().expect("random numbers"),
+    let transcript = Transcript {
+        binding: [7; 32],
+        hellos: Hellos {
+            caller: caller.hello(),
+            listener: listener.hello(),
+        },
     };
 
-    let proof = caller.methods[0].prove(HandshakeSide::Caller, &hellos);
-    (hellos, proof.to_vec())
+    let proof = caller.methods[0].prove(HandshakeSide::Caller, &transcript);
+    (transcript, proof.to_vec())
 }
 
-fn verify_at_listener(hellos: &Hellos, proof: &[u8]) -> Result<(), HandshakeError> {
-    credentials(2, "a", "s").methods[0].verify(HandshakeSide::Caller, hellos, proof)
+fn verify_at_listener(hellos: Hellos, proof: &[u8]) -> Result<(), HandshakeError> {
+    let (transcript, _) = proven_transcript();
+    let transcript = Transcript {
+        hellos,
+        ..transcript
+    };
+    credentials(2, "a", "s").methods[0].verify(HandshakeSide::Caller, &transcript, proof)
 }
 
 #[test]
 fn a_proof_that_is_sent_back_to_the_caller_is_invalid() {
-    let (hellos, proof) = proven_hellos();
+    let (transcript, proof) = proven_transcript();
     let caller = credentials(1, "a", "s");
 
-    let result = caller.methods[0].verify(HandshakeSide::Listener, &hellos, &proof);
+    let result = caller.methods[0].verify(HandshakeSide::Listener, &transcript, &proof);
 
     assert_eq!(result, Err(HandshakeError::Secret));
 }
 
 #[test]
 fn only_the_complete_proof_is_valid() {
-    let (hellos, proof) = proven_hellos();
-    assert_eq!(verify_at_listener(&hellos, &proof), Ok(()));
+    let (transcript, proof) = proven_transcript();
+    assert_eq!(verify_at_listener(transcript.hellos, &proof), Ok(()));
 
     for length in [0, 31] {
-        let result = verify_at_listener(&hellos, &proof[..length]);
+        let result = verify_at_listener(proven_transcript().0.hellos, &proof[..length]);
         assert_eq!(result, Err(HandshakeError::Secret), "{length} bytes");
     }
 }
 
 #[test]
 fn a_proof_covers_each_field_of_both_hellos() {
-    let (hellos, proof) = proven_hellos();
-    let changes: [fn(&mut proto::Hello); 6] = [
+    let (Transcript { hellos, .. }, proof) = proven_transcript();
+    let changes: [fn(&mut proto::Hello); 5] = [
         |hello| hello.version += 1,
         |hello| hello.cluster.push('b'),
-        |hello| hello.challenge = vec![7; 16].into(),
         |hello| hello.address.push('0'),
         |hello| {
             let incarnation = hello.incarnation.as_mut().expect("an incarnation");
@@ -230,7 +221,7 @@ fn a_proof_covers_each_field_of_both_hellos() {
 
         for forged in [caller_changed, listener_changed] {
             assert_eq!(
-                verify_at_listener(&forged, &proof),
+                verify_at_listener(forged, &proof),
                 Err(HandshakeError::Secret)
             );
         }
@@ -239,7 +230,7 @@ fn a_proof_covers_each_field_of_both_hellos() {
 
 #[test]
 fn a_proof_covers_the_boundary_between_the_hellos() {
-    let (hellos, proof) = proven_hellos();
+    let (Transcript { hellos, .. }, proof) = proven_transcript();
 
     let joined = Hellos {
         caller: [&*hellos.caller, &*hellos.listener].concat().into(),
@@ -247,49 +238,84 @@ fn a_proof_covers_the_boundary_between_the_hellos() {
     };
 
     assert_eq!(
-        verify_at_listener(&joined, &proof),
+        verify_at_listener(joined, &proof),
         Err(HandshakeError::Secret)
     );
 }
 
+/// Passes the next step from one side to the other.
+async fn pass_step(from: &mut (impl AsyncRead + Unpin), to: &mut (impl AsyncWrite + Unpin)) {
+    let step = receive(from).await.expect("a step");
+    send(to, step).await.expect("sent");
+}
+
+#[tokio::test]
+async fn a_relay_that_ends_tls_cannot_pass_the_proof_on() {
+    let (caller, listener) = (credentials(1, "a", "s"), credentials(2, "a", "s"));
+    let ((one, mut front), (mut back, two)) = (duplex(10_000), duplex(10_000));
+    let relay = async {
+        pass_step(&mut front, &mut back).await;
+        pass_step(&mut back, &mut front).await;
+        let tls = PeerTls::anonymous().expect("a key");
+        let mut front = tls.answer(front).await.expect("TLS");
+        let mut back = tls.call(back).await.expect("TLS");
+        pass_step(&mut front, &mut back).await;
+        receive(&mut back).await
+    };
+
+    let (greeted, welcomed, answer) = tokio::join!(
+        caller.as_caller(&caller.methods[0], one),
+        listener.as_listener(two),
+        relay
+    );
+
+    assert!(greeted.is_err());
+    assert_eq!(welcomed.map(|_| ()), Err(HandshakeError::Secret));
+    let rejection = HandshakeError::RejectedByPeer(HandshakeError::Secret.to_string());
+    assert_eq!(answer, Err(rejection));
+}
+
 #[tokio::test]
 async fn a_caller_rejects_a_listener_that_accepts_it_without_a_proof() {
-    let (mut one, mut two) = duplex(10_000);
+    let (one, mut two) = duplex(10_000);
     let impostor = async {
-        receive_hello(&mut two).await.expect("a hello");
-        let hello = credentials(2, "a", "guess")
-            .hello()
-            .expect("random numbers");
-        send(&mut two, Step::Hello(hello)).await.expect("sent");
+        let impostor = credentials(2, "a", "guess");
+        impostor.welcome(&mut two, Ok(())).await.expect("a hello");
+        let tls = impostor.anonymous_tls().expect("a key");
+        let mut two = tls.answer(two).await.expect("TLS");
         let proof = receive_proof(&mut two).await.expect("a proof");
         send(&mut two, Step::Proof(proof)).await.expect("sent");
     };
     let caller = credentials(1, "a", "s");
-    let (greeted, ()) = tokio::join!(caller.as_caller(&caller.methods[0], &mut one), impostor);
+    let (greeted, ()) = tokio::join!(caller.as_caller(&caller.methods[0], one), impostor);
     assert_eq!(greeted.map(|_| ()), Err(HandshakeError::Secret));
 }
 
 #[tokio::test]
-async fn a_caller_without_the_secret_gets_no_proof() {
-    let (mut one, mut two) = duplex(10_000);
-    let guesser = async {
-        let hello = credentials(1, "a", "guess")
-            .hello()
-            .expect("random numbers");
-        send(&mut one, Step::Hello(hello)).await.expect("sent");
-        receive_hello(&mut one).await.expect("a hello");
-        send(&mut one, Step::Proof(vec![7; 32].into()))
-            .await
-            .expect("sent");
-        receive(&mut one).await
-    };
-    let listener = credentials(2, "a", "s");
-    let (answer, welcomed) = tokio::join!(guesser, listener.as_listener(&mut two));
-    assert!(
-        matches!(answer, Err(HandshakeError::RejectedByPeer(_))),
-        "{answer:?}"
-    );
-    assert_eq!(welcomed.map(|_| ()), Err(HandshakeError::Secret));
+async fn a_caller_without_the_secret_gets_nothing_that_depends_on_it() {
+    let mut keys = Vec::new();
+    for _ in 0..2 {
+        let (mut one, two) = duplex(10_000);
+        let guesser = async {
+            let guesser = credentials(1, "a", "guess");
+            guesser.greet(&mut one).await.expect("a hello");
+            let tls = guesser.anonymous_tls().expect("a key");
+            let mut one = tls.call(one).await.expect("TLS");
+            keys.push(one.get_ref().1.peer_certificates().expect("a key").to_vec());
+            send(&mut one, Step::Proof(vec![7; 32].into()))
+                .await
+                .expect("sent");
+            receive(&mut one).await
+        };
+        let listener = credentials(2, "a", "s");
+        let (answer, welcomed) = tokio::join!(guesser, listener.as_listener(two));
+        assert!(
+            matches!(answer, Err(HandshakeError::RejectedByPeer(_))),
+            "{answer:?}"
+        );
+        assert_eq!(welcomed.map(|_| ()), Err(HandshakeError::Secret));
+    }
+    assert_ne!(keys[0], keys[1], "the key does not come from the secret");
 }
 
 #[tokio::test]
