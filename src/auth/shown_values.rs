@@ -57,12 +57,17 @@ impl ShownValues<'_> {
                     Selector::None => None,
                     Selector::Label { expression, .. } => expression,
                 };
-                json!({
+                let mut shown = json!({
                     "ephemeral": view.ephemeral,
                     "protectThreshold": settings.protect_threshold,
                     "selector": selector,
                     "metadata": settings.metadata,
-                })
+                });
+                // The removal of a service also removes its health checks.
+                for (name, cluster) in view.configured_clusters() {
+                    shown["clusters"][name] = show_cluster(cluster);
+                }
+                shown
             }
             CommittedKey::Cluster(service, cluster) => {
                 show_cluster(&self.view(service).settings(cluster))

@@ -83,7 +83,11 @@ pub(crate) struct ChaosCluster {
 impl ChaosCluster {
     /// Starts the nodes, and waits until they are ready. They use the proxy and the preloaded
     /// library if these work here.
-    pub(crate) async fn start(size: ClusterSize, platform: &Platform, switches_all_at_once: bool) -> Result<Self> {
+    pub(crate) async fn start(
+        size: ClusterSize,
+        platform: &Platform,
+        switches_all_at_once: bool,
+    ) -> Result<Self> {
         let count = size.nodes();
         let ports = free_ports(count)?;
         // The last place is for a foreign node.

@@ -180,6 +180,16 @@ fn read_namespace(
          its namespaces"
     );
 
+    // The stored kind of a service is older than its instances, which decide it.
+    for value in &mut values {
+        if let CommittedValue::Service {
+            service, ephemeral, ..
+        } = value
+        {
+            *ephemeral &= !state.has_persistent_instances(service);
+        }
+    }
+
     values.sort_by_key(restore_stage);
     Ok(values)
 }

@@ -338,6 +338,7 @@ pub(crate) async fn remove_service(
 ) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let service = resolve::service(context, &params.service).await?;
     let service = service.into_inner();
+    context.api.policy().check_registered(None)?;
     let proposal = Proposal::Metadata(MetadataOperation::Remove { service });
     Ok(Prepared::proposing(context, vec![proposal], CHANGED))
 }

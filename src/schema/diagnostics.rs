@@ -46,6 +46,8 @@ pub enum FindingKind {
     AccessLost,
     /// The nodes differ in who must log in.
     AuthDiffers,
+    /// The cluster was restored, and waits for its ephemeral instances.
+    AwaitingRegistrations,
     /// A node lacks changes that others have applied.
     CatchingUp,
     /// A certificate has expired, expires soon, or was rejected.

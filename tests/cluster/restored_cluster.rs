@@ -75,6 +75,19 @@ async fn a_restored_node_and_the_nodes_that_join_it_send_no_empty_list() {
         assert_eq!(list["hosts"], json!([]));
     }
 
+    // The providers of a service that seems to be empty may be about to return.
+    let service = "/nacos/v2/ns/service?serviceName=orders";
+    node.ok(
+        "POST",
+        &format!("{service}&ephemeral=true&protectThreshold=0.5"),
+    )
+    .await;
+    for target in [service, "/roster/v1/services?service=orders"] {
+        assert_eq!(node.http("DELETE", target).await.0, 503, "{target}");
+    }
+    let findings = node.get("/roster/v1/doctor").await.to_string();
+    assert!(findings.contains("awaiting-registrations"), "{findings}");
+
     let provider = joined.connect("Nacos-Java-Client:v2.5.1").await;
     provider.register("orders", 1).await;
     all_show(&[&node, &joined], "orders", &Ports::from([1]), DEADLINE).await;

@@ -46,17 +46,20 @@ async fn a_health_check_outlasts_the_instances_a_restart_and_a_restore() {
     assert!(exists(&node, "db").await);
     assert!(has_check(&node));
 
+    // The service is empty, so this stores it as ephemeral.
+    run_at(&node, "service protect db --threshold 0.5 -n shop");
+    let instance = "db 127.0.0.9:1 -n shop --persistent";
+    run_at(&node, &format!("instance register {instance}"));
     let file = dir.path().join("backup");
     run_backup(&["create", path(&file), "--server", &node.address]).expect("copies");
+
+    run_at(&node, &format!("instance deregister {instance}"));
     node.ok("DELETE", &format!("{DETAIL}db")).await;
     assert!(!exists(&node, "db").await);
 
     let restore = ["restore-namespace", path(&file), "shop"];
     run_backup(&[&restore[..], &["--server", &node.address]].concat()).expect("restores");
-    run_at(
-        &node,
-        "instance register db 127.0.0.9:2 -n shop --persistent",
-    );
+    assert!(run_at(&node, "instance list db -n shop").contains("127.0.0.9:1"));
     assert!(has_check(&node));
 }
 
@@ -65,7 +68,11 @@ async fn a_namespace_is_deleted_with_its_empty_services() {
     let dir = tempfile::tempdir().expect("a directory");
     let node = NodeProcess::start_single(dir.path().join("data"), &[]).await;
     run_at(&node, "namespace create shop");
-    configure_and_empty(&node, "db", &["service protect db --threshold 0.25"]);
+    let settings = [
+        "service protect db --threshold 0.25",
+        "service check db --http /health",
+    ];
+    configure_and_empty(&node, "db", &settings);
 
     // One instance keeps the namespace, and all of its services.
     run_at(&node, "instance register cart 127.0.0.9:1 -n shop");
@@ -90,7 +97,10 @@ async fn a_namespace_is_deleted_with_its_empty_services() {
     assert!(!exists(&node, "db").await);
     let audit = run_at(&node, "audit --operation deleteNamespace");
     let entry = audit.lines().find(|line| line.contains("naming/db"));
-    assert!(entry.is_some_and(|line| line.contains("0.25")), "{audit}");
+    assert!(
+        entry.is_some_and(|line| line.contains("0.25") && line.contains("http")),
+        "{audit}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

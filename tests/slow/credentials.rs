@@ -48,7 +48,8 @@ async fn a_running_cluster_changes_its_secret_and_then_moves_to_certificates() {
         );
         last.start_again();
         let is_refused = |log: &str| {
-            log.contains("differs from this node's") || log.contains("has a certificate and the other")
+            log.contains("differs from this node's")
+                || log.contains("has a certificate and the other")
         };
         eventually("other credentials are rejected", async || {
             is_refused(&last.log()[logged..])

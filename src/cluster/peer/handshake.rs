@@ -221,7 +221,10 @@ impl NodeCredentials {
             });
             // Without a certificate, only a secret keeps strangers out.
             if allows_secret_only && !secret.0.is_empty() {
-                fallbacks.push(AuthenticationMethod { key, certificate: None });
+                fallbacks.push(AuthenticationMethod {
+                    key,
+                    certificate: None,
+                });
             }
         }
         methods.append(&mut fallbacks);
@@ -307,7 +310,9 @@ impl NodeCredentials {
         };
 
         let transcript = Transcript::new(&socket, hellos)?;
-        let proven = self.answer_proof(&mut socket, &transcript, has_certificate).await;
+        let proven = self
+            .answer_proof(&mut socket, &transcript, has_certificate)
+            .await;
         report_rejection(&mut socket, proven).await?;
         Ok((socket, node))
     }
@@ -436,7 +441,8 @@ impl AuthenticationMethod {
         transcript: &Transcript,
         proof: &[u8],
     ) -> Result<(), HandshakeError> {
-        hmac::verify(&self.key, &transcript.signed_by(side), proof).map_err(|_| HandshakeError::Secret)
+        hmac::verify(&self.key, &transcript.signed_by(side), proof)
+            .map_err(|_| HandshakeError::Secret)
     }
 }
 

@@ -146,6 +146,11 @@ impl Node {
         now: Now,
         mut command: Box<Command>,
     ) -> Result<Reply, NodeError> {
+        // After a restore, a service may only seem to be empty.
+        if let Proposal::Metadata(MetadataOperation::Remove { .. }) = command.change {
+            self.policy.check_registered(None)?;
+        }
+
         let configs = self.reader.configs();
         if !check_command(&mut command, self.cluster_version, &configs, &self.registry)? {
             return Ok(Reply::Validated(None));

@@ -161,6 +161,12 @@ impl ServiceView {
         self.cluster(cluster).cloned().unwrap_or_default()
     }
 
+    /// The clusters on which operators have set something, with their settings.
+    pub fn configured_clusters(&self) -> impl Iterator<Item = (&str, &ClusterMetadata)> {
+        let clusters = self.record.iter().flat_map(|record| &record.clusters);
+        clusters.map(|(name, settings)| (name.as_str(), &**settings))
+    }
+
     /// What operators set on a cluster of this service. `None` if they set nothing.
     fn cluster(&self, name: &str) -> Option<&ClusterMetadata> {
         self.record.as_ref()?.clusters.get(name).map(|set| &**set)

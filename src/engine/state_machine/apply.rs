@@ -103,6 +103,11 @@ impl State {
         let was = self.fingerprint(&key)?;
         Some(Proposal::Forget(vec![ExpiredValue { key, was }]))
     }
+
+    /// Whether a service has a persistent instance.
+    pub fn has_persistent_instances(&self, service: &ServiceKey) -> bool {
+        self.instances.has_service(service)
+    }
 }
 
 /// A state that is being changed, and the changes so far.

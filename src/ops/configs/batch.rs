@@ -287,7 +287,7 @@ impl ConfigOps<'_> {
         }
     }
 
-    /// Copies configs into a namespace, without their tags. Each entry of `wanted` has the serial
+    /// Copies configs into a namespace. Each entry of `wanted` has the serial
     /// number of the source, and the group and the `dataId` of the copy. An empty group or `dataId`
     /// means that of the source. The copies are written as an import with `policy`. Fails without a
     /// change if a source does not exist, or if the sender may not read it.

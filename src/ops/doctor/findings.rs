@@ -817,6 +817,7 @@ impl Ops {
         let mut findings = Vec::new();
         findings.extend(self.check_members(language, &health));
         findings.extend(self.check_raft(language, &health));
+        findings.extend(self.check_registration_wait(language));
         findings.extend(self.check_memory(language));
         findings.extend(self.check_storage(language));
         let limits = self.limit_usage();
@@ -850,6 +851,18 @@ impl Ops {
 
         findings.sort_by_key(Finding::rank);
         Ok(limit_each_kind(language, findings))
+    }
+
+    /// Reports the time after a restore in which services only seem to be empty.
+    fn check_registration_wait(&self, language: Language) -> Option<Finding> {
+        if !self.connections.runtime().policy().awaits_registrations {
+            return None;
+        }
+
+        let problem = phrase!(language, "awaiting-registrations");
+        let advice = phrase!(language, "wait-for-registrations");
+        let kind = FindingKind::AwaitingRegistrations;
+        Some(Finding::warning(kind, problem, advice))
     }
 
     /// Checks that single sign-on does not accept Keycloak's tokens for other applications.
