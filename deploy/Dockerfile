@@ -33,11 +33,11 @@ COPY target/binaries/$TARGETARCH/roster /roster
 FROM ${BINARY:-compiled} AS binary
 
 FROM debian:bookworm-slim
-# The user id is a number, so that Kubernetes can see that it is not root. The directory belongs to this user, and so do new
-# volumes that are mounted there.
+# The user id is a number, so that Kubernetes can see that it is not root. The directories belong to this user, and so do new
+# volumes that are mounted there. The nodes of compose.yaml share their secret in the second directory.
 RUN groupadd --gid 8848 roster \
     && useradd --uid 8848 --gid 8848 --no-create-home --home-dir /var/lib/roster --shell /usr/sbin/nologin roster \
-    && install -d -o roster -g roster -m 0700 /var/lib/roster
+    && install -d -o roster -g roster -m 0700 /var/lib/roster /var/lib/roster-secret
 # The CAs for connections to a provider of single sign-on, or to another registry.
 COPY --from=toolchain /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
 COPY --from=binary /roster /usr/local/bin/roster

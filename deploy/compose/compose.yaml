@@ -7,7 +7,7 @@
 # published ports of each node are 1000 apart. The cluster port, 9849, is not published, because only nodes use it.
 #
 # If this machine fails, all nodes fail. For three machines, use the systemd unit, or this file with one service and
-# `network_mode: host` on each machine.
+# `network_mode: host` on each machine, and the same ROSTER_PEER_SECRET.
 name: roster
 
 x-node: &node
@@ -19,10 +19,27 @@ x-node: &node
   restart: unless-stopped
   # The node needs 10 s at most; see docs/guides/containers.md.
   stop_grace_period: 30s
+  # `ln` fails if the file exists, so all nodes use the secret of the first.
+  entrypoint:
+  - /bin/sh
+  - -ec
+  - |
+    file=/var/lib/roster-secret/peer-secret
+    if [ -z "$$ROSTER_PEER_SECRET" ]; then
+      if [ ! -s $$file ]; then
+        draft=$$(mktemp $$file.XXXXXX)
+        head -c 24 /dev/urandom | base64 > "$$draft"
+        sync "$$draft"
+        ln "$$draft" $$file 2> /dev/null || true
+        rm "$$draft"
+      fi
+      ROSTER_PEER_SECRET=$$(cat $$file)
+    fi
+    exec roster "$$@"
+  - roster
   environment:
-    # From the shell or from .env beside this file. The default is only good enough because other machines cannot reach the
-    # cluster port.
-    ROSTER_PEER_SECRET: ${ROSTER_PEER_SECRET:-only-for-this-machine}
+    # From the shell or from .env beside this file. If it is empty, the nodes generate one, and share it in the volume `secret`.
+    ROSTER_PEER_SECRET: ${ROSTER_PEER_SECRET:-}
     # The password of the admin `nacos`. Commands in the containers log in with it.
     ROSTER_ADMIN_PASSWORD: ${ROSTER_ADMIN_PASSWORD:?choose a password for the admin nacos}
     ROSTER_PEERS: roster-1:8848,roster-2:8848,roster-3:8848
@@ -41,17 +58,17 @@ services:
     <<: *node
     command: [server, --advertise, "roster-1:8848"]
     ports: ["127.0.0.1:8848:8848", "127.0.0.1:9848:9848"]
-    volumes: ["data-1:/var/lib/roster"]
+    volumes: ["data-1:/var/lib/roster", "secret:/var/lib/roster-secret"]
   roster-2:
     <<: *node
     command: [server, --advertise, "roster-2:8848"]
     ports: ["127.0.0.1:8858:8848", "127.0.0.1:9858:9848"]
-    volumes: ["data-2:/var/lib/roster"]
+    volumes: ["data-2:/var/lib/roster", "secret:/var/lib/roster-secret"]
   roster-3:
     <<: *node
     command: [server, --advertise, "roster-3:8848"]
     ports: ["127.0.0.1:8868:8848", "127.0.0.1:9868:9848"]
-    volumes: ["data-3:/var/lib/roster"]
+    volumes: ["data-3:/var/lib/roster", "secret:/var/lib/roster-secret"]
 
 networks:
   roster:
@@ -60,3 +77,4 @@ volumes:
   data-1:
   data-2:
   data-3:
+  secret:

@@ -72,7 +72,7 @@ pub mod watch;
 use std::{
     collections::BTreeMap,
     io,
-    sync::{Arc, OnceLock},
+    sync::{Arc, OnceLock, atomic::AtomicBool},
 };
 
 use compact_str::CompactString;
@@ -116,6 +116,8 @@ pub struct Ops {
     /// Why renewed certificate files are not used, by who checks the certificate: `clients` or
     /// `nodes`.
     pub rejected_certificates: Mutex<BTreeMap<&'static str, String>>,
+    /// Whether anybody can join the cluster with a secret from the documentation.
+    pub accepts_published_secret: AtomicBool,
     /// Not set if the node has no settings that it could read again.
     key_file_check: OnceLock<Arc<KeyFileCheck>>,
     key_file_reads: ReadLimit,
@@ -217,6 +219,7 @@ impl Ops {
             group,
             authorizer,
             rejected_certificates: Mutex::default(),
+            accepts_published_secret: AtomicBool::default(),
             key_file_check: OnceLock::new(),
             key_file_reads: ReadLimit::default(),
             recorder,

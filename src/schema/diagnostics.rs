@@ -102,6 +102,8 @@ pub enum FindingKind {
     OriginStale,
     /// A node does not keep up with its clients.
     Overloaded,
+    /// The secret of the cluster is an example from the documentation.
+    PublishedSecret,
     /// A client does not acknowledge its pushes.
     PushesIgnored,
     /// A node does not get its changes through Raft.

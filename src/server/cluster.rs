@@ -28,6 +28,10 @@ use crate::server::{
     tls::{CertificateWatch, ClientTls, load_for_nodes},
 };
 
+/// What is wrong with a secret from the documentation, and what to do.
+pub(super) const PUBLISHED_SECRET: &str = "the peer secret is an example that everybody knows; \
+    create one with `head -c 24 /dev/urandom | base64`, and set it on all nodes (docs/guides/tls.md)";
+
 /// Creates the transport to the other nodes, without connecting yet. With TLS, also returns the
 /// watcher that reloads its certificate.
 pub(super) fn create_peers(
@@ -43,6 +47,9 @@ pub(super) fn create_peers(
         }
         None => (None, None),
     };
+    if cluster.accepts_published_secret() {
+        tracing::error!("{PUBLISHED_SECRET}");
+    }
     if cluster.previous_secret.is_some() || cluster.is_tls_optional {
         tracing::warn!(
             "remove peer_previous_secret and peer_tls_optional when all nodes have the new secret \
@@ -131,6 +138,7 @@ pub(super) fn raft_bootstrap(
         keys: settings.encryption_keys.clone(),
         seeds,
         is_initial_member,
+        accepts_published_secret: cluster.accepts_published_secret(),
         suffrage: cluster.suffrage,
     })
 }

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::{ArgAction, Args};
 use futures_util::{
     FutureExt,
@@ -210,6 +210,12 @@ async fn serve(args: &ServerArgs, meter: Meter) -> anyhow::Result<()> {
     match cause {
         Some(StopCause::Group(GroupExit::BinaryTooOld(error))) => {
             Err(error).context("cannot be a member of this cluster")
+        }
+        Some(StopCause::Group(GroupExit::PublishedSecret)) => {
+            bail!(
+                "cannot create a cluster: {}",
+                super::cluster::PUBLISHED_SECRET
+            )
         }
         Some(StopCause::Group(GroupExit::StuckStore(error))) => Err(error.into()),
         Some(StopCause::TaskFailed(error)) => Err(error)

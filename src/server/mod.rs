@@ -40,7 +40,7 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     path::PathBuf,
-    sync::Arc,
+    sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
 
@@ -266,6 +266,8 @@ impl Server {
             recorder.clone(),
             settings.probe_targets,
         );
+        let is_exposed = settings.cluster.accepts_published_secret();
+        ops.accepts_published_secret.store(is_exposed, Relaxed);
 
         // The protocols.
         let process = Process {

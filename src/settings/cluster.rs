@@ -12,6 +12,15 @@ use toml::Value;
 /// guesses offline.
 const MIN_SECRET_CHARS: usize = 16;
 
+/// The secrets that Roster's documentation and deployment files have ever shown.
+const PUBLISHED_SECRETS: [&str; 5] = [
+    "change me",
+    "change me to the generated secret",
+    "change-me",
+    "change-me-to-the-generated-secret",
+    "only-for-this-machine",
+];
+
 /// The cluster that this node belongs to, as it was configured.
 #[derive(Clone, Debug)]
 pub struct ClusterSettings {
@@ -43,6 +52,13 @@ impl ClusterSettings {
     /// to the cluster.
     pub fn is_protected(&self) -> bool {
         self.secret.is_some() || self.tls.is_some()
+    }
+
+    /// Whether a secret that everybody can look up is enough to be accepted as a node.
+    pub fn accepts_published_secret(&self) -> bool {
+        let needs_certificate = self.tls.is_some() && !self.is_tls_optional;
+        let mut secrets = self.secret.iter().chain(&self.previous_secret);
+        !needs_certificate && secrets.any(|secret| PUBLISHED_SECRETS.contains(&secret.reveal()))
     }
 
     /// Checks the settings for a rolling change of credentials: `peer_previous_secret` needs a new

@@ -362,7 +362,9 @@ fn a_node_accepts_the_settings_files() {
         .filter(|line| !needs_more(line))
         .map(str::to_owned)
         .collect();
-    fs::write(&sample, settings.join("\n")).expect("written");
+    // No cluster starts with the secrets of the sample.
+    let settings = settings.join("\n").replace("change me", "changed");
+    fs::write(&sample, settings).expect("written");
     for file in [sample.as_str(), "deploy/roster.toml"] {
         // With the data of the first node, the second would connect to the address that the sample
         // advertises.

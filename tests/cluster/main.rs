@@ -32,6 +32,7 @@ mod origins;
 mod peer;
 mod power_cut;
 mod process;
+mod published_secret;
 mod releases;
 mod restored_cluster;
 mod service_settings;

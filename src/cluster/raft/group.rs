@@ -118,6 +118,9 @@ pub struct Bootstrap {
     pub seeds: Vec<CompactString>,
     /// Whether the seeds may found a new group.
     pub is_initial_member: bool,
+    /// Whether anybody could join with a secret from the documentation. Then this node founds no
+    /// group, but still joins an existing one.
+    pub accepts_published_secret: bool,
     /// Whether this node asks to join as a voter. Once it is a member, the group decides that.
     pub suffrage: Suffrage,
 }

@@ -1,6 +1,10 @@
-//! The diagnostics for clients that have lost their access, or are about to.
+//! The diagnostics for clients that have lost their access or are about to, and for access that
+//! nobody should have.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use roster_model::{Language, ServiceKey, moment, phrase};
 use roster_schema::FindingKind;
@@ -9,6 +13,18 @@ use super::findings::{Finding, RECENT_MILLIS, SOUGHT_PER_KIND};
 use crate::{Ops, user_clients::UserClientQuery};
 
 impl Ops {
+    /// Checks that the cluster port cannot be opened with a secret from the documentation.
+    pub(super) fn check_peer_secret(&self, language: Language) -> Option<Finding> {
+        if !self.accepts_published_secret.load(Relaxed) {
+            return None;
+        }
+
+        let problem = phrase!(language, "published-secret");
+        let advice = phrase!(language, "change-peer-secret");
+        let finding = Finding::serious(FindingKind::PublishedSecret, problem, advice);
+        Some(finding.redacted_to(phrase!(language, "published-secret-redacted")))
+    }
+
     /// Checks for clients that will be cut off when the old password of a rotation ends.
     pub(super) async fn check_old_passwords(&self, language: Language) -> Vec<Finding> {
         let query = UserClientQuery::WithOldPassword;

@@ -71,7 +71,7 @@ impl Finding {
     }
 
     /// Gives readers who are no admins another text for the problem.
-    fn redacted_to(self, problem: String) -> Self {
+    pub(super) fn redacted_to(self, problem: String) -> Self {
         Self {
             redacted_problem: Some(problem),
             ..self
@@ -837,6 +837,7 @@ impl Ops {
         findings.extend(self.check_rejections(language));
         findings.extend(self.check_certificates(language));
         findings.extend(self.check_audiences(language));
+        findings.extend(self.check_peer_secret(language));
 
         match self.check_services(language).await {
             Ok(service_findings) => findings.extend(service_findings),

@@ -86,7 +86,7 @@ def read_steps(guide):
     """The blocks and actions of a guide, in their order."""
     steps = []
     block = None
-    lines = enumerate(guide.read_text().splitlines(), 1)
+    lines = enumerate(read_guide(guide).splitlines(), 1)
     for number, line in lines:
         place = f"{guide.name}:{number}"
         if fence := FENCE.match(line):
@@ -115,9 +115,14 @@ def read_to_closing_fence(numbered_lines):
     return text
 
 
+def read_guide(path):
+    """The text of a guide, with the reader's own peer secret in place of the example."""
+    return path.read_text().replace("change-me-to-the-generated-secret", "the-secret-of-the-reader")
+
+
 def commands(guide, text):
     """The one block of a guide that contains this text. Of a session, only what is typed."""
-    page = (ROOT / f"docs/guides/{guide}.md").read_text()
+    page = read_guide(ROOT / f"docs/guides/{guide}.md")
     blocks = re.findall(r"^ *```(\w+)[^\n]*\n(.*?)^ *```$", page, re.M | re.S)
     found = [(language, block) for language, block in blocks if text in block]
     assert len(found) == 1, f"{guide}.md has {len(found)} blocks with `{text}`"

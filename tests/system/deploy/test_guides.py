@@ -23,7 +23,7 @@ install -D -m 0644 deploy/systemd/roster.sysusers.conf /etc/sysusers.d/roster.co
 systemd-sysusers
 install -D -m 0644 deploy/systemd/roster.toml /etc/roster/roster.toml
 sed -i 's/^advertise = .*/advertise = "ADDRESS:8848"/' /etc/roster/roster.toml
-(umask 077 && echo 'ROSTER_PEER_SECRET=change-me-to-the-generated-secret' > /etc/roster/secret.env)
+(umask 077 && echo 'ROSTER_PEER_SECRET=the-secret-of-the-reader' > /etc/roster/secret.env)
 install -D -m 0644 deploy/systemd/roster.service /etc/systemd/system/roster.service
 """
 PROXY_ARGUMENTS = {

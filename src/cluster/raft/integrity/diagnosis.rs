@@ -30,6 +30,8 @@ pub enum GroupExit {
     StuckStore(StoreError),
     /// The cluster is too new for this binary, so the data of the node would only get older.
     BinaryTooOld(BinaryTooOld),
+    /// The node would found a cluster that anybody can join with a secret from the documentation.
+    PublishedSecret,
 }
 
 /// A check that finds at most one problem at a time.

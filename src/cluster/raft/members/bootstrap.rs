@@ -36,6 +36,7 @@ use tokio::{
 use crate::{
     peer::HANDSHAKE_TIMEOUT,
     raft::{
+        GroupExit,
         error::NotRunning,
         group::{Group, RunningRaft},
         members::{
@@ -321,6 +322,11 @@ impl Group {
 
     /// Lists the members of a new group: this node, and those that gave the `answers`.
     fn plan_bootstrap(&self, answers: &[NodeStatus]) -> BootstrapStep {
+        if self.bootstrap.accepts_published_secret {
+            self.diagnosis.request_exit(GroupExit::PublishedSecret);
+            return BootstrapStep::Wait("the peer secret is not secret".into());
+        }
+
         let is_encrypted = self.has_key() || answers.iter().any(|other| other.has_key);
         if is_encrypted && let Some(other) = answers.iter().find(|other| other.lacks_key) {
             return BootstrapStep::Wait(format!("{} {NEEDS_KEY}", other.address));

@@ -325,6 +325,7 @@ fn begin(machine: &mut Machine, seed: u64) -> (Arc<Group>, Arc<Peers>) {
         keys: roster_store::encryption::KeyRing::default(),
         seeds: machine.seeds.clone(),
         is_initial_member: machine.is_initial_member,
+        accepts_published_secret: false,
         suffrage: machine.suffrage,
     };
     let calls = Arc::new(SimulatedCalls {
