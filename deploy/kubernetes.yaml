@@ -103,8 +103,8 @@ spec:
     app.kubernetes.io/instance: roster
   ports:
   - {name: http, port: 8848, targetPort: http}
-  - {name: grpc, port: 9848, targetPort: grpc}
-  - {name: cluster, port: 9849, targetPort: cluster}
+  - {name: grpc, port: 9848, targetPort: grpc, appProtocol: tcp}
+  - {name: cluster, port: 9849, targetPort: cluster, appProtocol: tcp}
 ---
 apiVersion: v1
 kind: Service
@@ -120,7 +120,7 @@ spec:
     app.kubernetes.io/instance: roster
   ports:
   - {name: http, port: 8848, targetPort: http}
-  - {name: grpc, port: 9848, targetPort: grpc}
+  - {name: grpc, port: 9848, targetPort: grpc, appProtocol: tcp}
 ---
 apiVersion: apps/v1
 kind: StatefulSet
@@ -236,7 +236,7 @@ spec:
             *:*) host=:: ;;
             *) host=0.0.0.0 ;;
           esac
-          if [ -e /etc/roster-certificates/ca.pem ]; then
+          if [ -n "$(ls /etc/roster-certificates)" ]; then
             set -- --certificates /etc/roster-certificates
           fi
           if [ "$with" = --join ] && [ "${POD_NAME##*-}" -ge "$MAX_VOTERS" ]; then

@@ -6,11 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use roster_net::tls::TlsFiles;
+use roster_net::tls::{TlsFiles, ca_file_in};
 
 use crate::tls::RawTlsFiles;
 
-/// The files for this node that `roster cert create` created.
+/// The files for this node that `roster cert create` or cert-manager created.
 pub(crate) struct NodeFiles {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
@@ -18,9 +18,9 @@ pub(crate) struct NodeFiles {
 }
 
 impl NodeFiles {
-    /// Finds the only `NAME.key` in `dir` other than `ca.key`, and derives the paths `NAME.pem` and
-    /// `ca.pem`, which need not exist. Fails with a message for the operator if there is no such
-    /// key, or several.
+    /// Finds the only `NAME.key` in `dir` other than `ca.key`, and derives the paths of its
+    /// certificate (`NAME.pem` or `NAME.crt`) and of the CA, which need not exist. Fails with a
+    /// message for the operator if there is no such key, or several.
     pub(crate) fn find(dir: &Path) -> Result<Self, String> {
         let unreadable = |cause| format!("cannot read {}: {cause}", dir.display());
         let mut keys = Vec::new();
@@ -34,11 +34,18 @@ impl NodeFiles {
         }
 
         match keys.as_slice() {
-            [key] => Ok(Self {
-                certificate: key.with_extension("pem"),
-                key: key.clone(),
-                ca: dir.join("ca.pem"),
-            }),
+            [key] => {
+                let [pem, crt] = ["pem", "crt"].map(|extension| key.with_extension(extension));
+                Ok(Self {
+                    certificate: if crt.exists() && !pem.exists() {
+                        crt
+                    } else {
+                        pem
+                    },
+                    key: key.clone(),
+                    ca: ca_file_in(dir),
+                })
+            }
             [] => Err(format!(
                 "{} has no key of a node; `roster cert create` creates NAME.key, NAME.pem and \
                  ca.pem, which belong there",
@@ -117,6 +124,20 @@ mod tests {
             .map(|_| ())
             .expect_err("unusable");
         assert!(missing.contains("cannot read"), "{missing}");
+    }
+
+    #[test]
+    fn a_directory_may_be_a_tls_secret_of_kubernetes() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let expected = ["tls.crt", "tls.key", "ca.crt"].map(|name| dir.path().join(name));
+
+        // A missing CA is then reported under the name that the Secret should have.
+        for file in &expected[..2] {
+            fs::write(file, "").expect("written");
+        }
+
+        let files = NodeFiles::find(dir.path()).expect("has a key");
+        assert_eq!([files.certificate, files.key, files.ca], expected);
     }
 
     #[test]

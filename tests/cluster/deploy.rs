@@ -413,6 +413,12 @@ fn all_files_use_the_same_ports() {
             "{name}"
         );
     }
+    for file in [&services, &text("deploy/kubernetes.yaml")] {
+        let mut ports = file
+            .lines()
+            .filter(|line| line.contains("targetPort: grpc"));
+        assert!(ports.all(|port| port.contains("appProtocol: tcp")));
+    }
     let clients = services
         .split("---")
         .nth(1)

@@ -26,7 +26,8 @@ auth:
   # Name of a secret with the keys peer-secret and admin-password. If empty, the name of the release. The pods wait until it exists.
   existingSecret: ""
 tls:
-  # Name of a secret with the certificates. If empty, the name of the release and -certificates. The secret need not exist.
+  # Name of a secret with the certificates: tls.crt, tls.key and ca.crt, or the files of `roster cert create`. The pods wait until it
+  # exists. If empty, the name of the release and -certificates, which is used only if it exists.
   existingSecret: ""
 encryption:
   # Name of a secret with the key encryption.keys. It turns on the encryption of stored data (docs/guides/encryption.md).

@@ -4,12 +4,12 @@ use std::path::PathBuf;
 
 use tokio_rustls::rustls::ClientConfig;
 
-use super::{RootCertStore, TlsError, TlsFiles, client, roots, system_roots};
+use super::{RootCertStore, TlsError, TlsFiles, ca_file_in, client, roots, system_roots};
 
 /// The CA that a command trusts, and the certificate that it presents.
 #[derive(clap::Args, Clone, Debug, Default)]
 pub struct ClientTlsArgs {
-    /// PEM file with the nodes' CA; enables TLS [default: the system CAs]
+    /// PEM file with the nodes' CA, or their certificate directory; enables TLS [default: the system CAs]
     #[arg(long, env = "ROSTER_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
     /// PEM file with a client certificate, if the node requires one; enables TLS.
@@ -49,6 +49,7 @@ impl ClientTlsArgs {
         }
 
         let roots = match &self.ca {
+            Some(dir) if dir.is_dir() => roots(&ca_file_in(dir))?,
             Some(file) => roots(file)?,
             None if address.starts_with("https://") => {
                 system_roots().ok_or(TlsError::NoTrustedCa)?

@@ -145,6 +145,19 @@ pub fn roots(path: &Path) -> Result<RootCertStore, TlsError> {
     roots_in(path, &read(path)?)
 }
 
+/// The file with the CA in a directory of certificates: `ca.pem`, as `roster cert create` names it,
+/// or `ca.crt` if the directory is a Kubernetes TLS Secret. The file need not exist.
+pub fn ca_file_in(dir: &Path) -> PathBuf {
+    let of_kubernetes = dir.join("ca.crt");
+    let own = dir.join("ca.pem");
+    let is_kubernetes = of_kubernetes.exists() || dir.join("tls.crt").exists();
+    if is_kubernetes && !own.exists() {
+        of_kubernetes
+    } else {
+        own
+    }
+}
+
 /// The CAs that this machine trusts. `None` if it trusts none.
 pub fn system_roots() -> Option<RootCertStore> {
     let mut roots = RootCertStore::empty();

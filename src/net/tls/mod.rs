@@ -14,7 +14,7 @@ pub use args::ClientTlsArgs;
 pub use credentials::{
     NODE_NAME, NodeCertificateError, TlsCredentials, chain_expiry, client, is_node,
 };
-pub use files::{Renewal, TlsError, TlsFiles, roots, roots_in, system_roots};
+pub use files::{Renewal, TlsError, TlsFiles, ca_file_in, roots, roots_in, system_roots};
 pub use tokio_rustls::rustls::RootCertStore;
 use tokio_rustls::rustls::crypto::{CryptoProvider, ring};
 

@@ -243,6 +243,8 @@ def test_chart_adapts_the_pods():
     volumes = {volume["name"]: volume for volume in node["volumes"]}
     assert volumes["provider"] == POD_VALUES["extraVolumes"][0]
     assert volumes["certificates"]["secret"]["secretName"] == "pems"
+    assert not volumes["certificates"]["secret"]["optional"], "a typo must stop the pod"
+    assert "if true; then\n  set -- --certificates" in container["args"][0]
 
     backup = objects["CronJob"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
     for pod in (node, backup):

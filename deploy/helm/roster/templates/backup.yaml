@@ -67,7 +67,7 @@ spec:
                   key: admin-password
             {{- if $onlyTls }}
             - name: ROSTER_CA
-              value: /etc/roster-certificates/ca.pem
+              value: /etc/roster-certificates
             {{- end }}
             {{- if .Values.encryption.existingSecret }}
             - name: ROSTER_ENCRYPTION_KEY_FILE
@@ -103,7 +103,10 @@ spec:
           - name: ca
             secret:
               secretName: {{ include "roster.tlsSecret" . }}
+              # The Secret has one of the two.
+              optional: true
               items:
               - {key: ca.pem, path: ca.pem}
+              - {key: ca.crt, path: ca.crt}
           {{- end }}
 {{- end }}

@@ -1,3 +1,4 @@
+# `appProtocol: tcp` keeps a service mesh such as Istio from balancing single gRPC requests. All requests of a client must use one connection.
 apiVersion: v1
 kind: Service
 metadata:
@@ -12,8 +13,8 @@ spec:
     {{- include "roster.selector" . | nindent 4 }}
   ports:
   - {name: http, port: 8848, targetPort: http}
-  - {name: grpc, port: 9848, targetPort: grpc}
-  - {name: cluster, port: 9849, targetPort: cluster}
+  - {name: grpc, port: 9848, targetPort: grpc, appProtocol: tcp}
+  - {name: cluster, port: 9849, targetPort: cluster, appProtocol: tcp}
 ---
 # Clients add 1000 to get the gRPC port, so both ports must have exactly these numbers. The cluster port is missing, because
 # only nodes use it.
@@ -33,4 +34,4 @@ spec:
     {{- include "roster.selector" . | nindent 4 }}
   ports:
   - {name: http, port: 8848, targetPort: http}
-  - {name: grpc, port: 9848, targetPort: grpc}
+  - {name: grpc, port: 9848, targetPort: grpc, appProtocol: tcp}

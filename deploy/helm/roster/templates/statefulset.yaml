@@ -170,7 +170,7 @@ spec:
         - name: ROSTER_SERVER
           value: https://{{ $ownName }}:8848
         - name: ROSTER_CA
-          value: /etc/roster-certificates/ca.pem
+          value: /etc/roster-certificates
         {{- end }}
         {{- with .Values.extraEnv }}
         {{- toYaml . | nindent 8 }}
@@ -190,7 +190,7 @@ spec:
             *:*) host=:: ;;
             *) host=0.0.0.0 ;;
           esac
-          if [ -e /etc/roster-certificates/ca.pem ]; then
+          if {{ if .Values.tls.existingSecret }}true{{ else }}[ -n "$(ls /etc/roster-certificates)" ]{{ end }}; then
             set -- --certificates /etc/roster-certificates
           fi
           if [ "$with" = --join ] && [ "${POD_NAME##*-}" -ge "$MAX_VOTERS" ]; then
@@ -259,11 +259,11 @@ spec:
           secretName: {{ . }}
           defaultMode: 0440
       {{- end }}
-      # Nodes use TLS if this secret exists when they start; see docs/guides/kubernetes.md.
+      # A Secret that the values name must exist. The default one is used if it exists when a node starts.
       - name: certificates
         secret:
           secretName: {{ include "roster.tlsSecret" . }}
-          optional: true
+          optional: {{ not .Values.tls.existingSecret }}
           defaultMode: 0440
       - name: settings
         configMap:
