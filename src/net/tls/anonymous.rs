@@ -1,8 +1,4 @@
-//! TLS 1.3 between two parties that have no certificates.
-//!
-//! The server presents a random raw public key (RFC 7250), and the client accepts any. So the
-//! connection is encrypted, but neither side knows the other yet. They must authenticate each other
-//! inside it, with proofs that cover its [`channel_binding`].
+//! TLS that encrypts a connection, but does not identify the server.
 
 use std::sync::Arc;
 
@@ -14,7 +10,10 @@ use tokio_rustls::rustls::{
         Resumption,
         danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
     },
-    crypto::{CryptoProvider, verify_tls13_signature_with_raw_key},
+    crypto::{
+        CryptoProvider, verify_tls12_signature, verify_tls13_signature,
+        verify_tls13_signature_with_raw_key,
+    },
     pki_types::{CertificateDer, PrivatePkcs8KeyDer, ServerName, UnixTime},
     server::AlwaysResolvesServerRawPublicKeys,
     sign::CertifiedKey,
@@ -32,7 +31,21 @@ pub fn channel_binding<D>(connection: &ConnectionCommon<D>) -> Result<ChannelBin
     connection.export_keying_material([0; 32], b"EXPORTER-Channel-Binding", None)
 }
 
-/// Builds the settings for calling and for answering, with a new key.
+/// Builds the settings of a client that accepts any certificate. That is only for a server which
+/// demands TLS where Roster would otherwise send the same bytes unencrypted.
+pub fn unverified_client() -> Result<ClientConfig, Error> {
+    let verifier = AnyServer(provider(), Identity::Certificate);
+    Ok(ClientConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth())
+}
+
+/// Builds the settings for calling and for answering between parties without certificates.
+///
+/// The server presents a random raw public key (RFC 7250), and the client accepts any. So they must
+/// authenticate each other inside the connection, with proofs that cover its [`channel_binding`].
 pub fn anonymous() -> Result<(ClientConfig, ServerConfig), Error> {
     // Both sides are Roster, so there is nothing to negotiate. X25519 is the cheapest group.
     let mut provider = Arc::unwrap_or_clone(provider());
@@ -44,7 +57,7 @@ pub fn anonymous() -> Result<(ClientConfig, ServerConfig), Error> {
     let mut caller = ClientConfig::builder_with_provider(provider.clone())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyRawKey(provider.clone())))
+        .with_custom_certificate_verifier(Arc::new(AnyServer(provider.clone(), Identity::RawKey)))
         .with_no_client_auth();
     caller.resumption = Resumption::disabled();
 
@@ -67,11 +80,18 @@ fn random_key(provider: &CryptoProvider) -> Result<CertifiedKey, Error> {
     Ok(CertifiedKey::new(vec![public.to_vec().into()], key.clone()))
 }
 
+/// How a server presents its public key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Identity {
+    RawKey,
+    Certificate,
+}
+
 /// Accepts each server that has the private key of the public key that it presents.
 #[derive(Debug)]
-struct AnyRawKey(Arc<CryptoProvider>);
+struct AnyServer(Arc<CryptoProvider>, Identity);
 
-impl ServerCertVerifier for AnyRawKey {
+impl ServerCertVerifier for AnyServer {
     fn verify_server_cert(
         &self,
         _key: &CertificateDer<'_>,
@@ -85,11 +105,12 @@ impl ServerCertVerifier for AnyRawKey {
 
     fn verify_tls12_signature(
         &self,
-        _message: &[u8],
-        _key: &CertificateDer<'_>,
-        _signature: &DigitallySignedStruct,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not enabled".into()))
+        let algorithms = &self.0.signature_verification_algorithms;
+        verify_tls12_signature(message, certificate, signature, algorithms)
     }
 
     fn verify_tls13_signature(
@@ -99,14 +120,20 @@ impl ServerCertVerifier for AnyRawKey {
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
         let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature_with_raw_key(message, &key.as_ref().into(), signature, algorithms)
+        match self.1 {
+            Identity::Certificate => verify_tls13_signature(message, key, signature, algorithms),
+            Identity::RawKey => {
+                let key = key.as_ref().into();
+                verify_tls13_signature_with_raw_key(message, &key, signature, algorithms)
+            }
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        vec![SignatureScheme::ED25519]
+        self.0.signature_verification_algorithms.supported_schemes()
     }
 
     fn requires_raw_public_keys(&self) -> bool {
-        true
+        self.1 == Identity::RawKey
     }
 }

@@ -9,7 +9,7 @@ mod files;
 
 use std::sync::Arc;
 
-pub use anonymous::{ChannelBinding, anonymous, channel_binding};
+pub use anonymous::{ChannelBinding, anonymous, channel_binding, unverified_client};
 pub use args::ClientTlsArgs;
 pub use credentials::{
     NODE_NAME, NodeCertificateError, TlsCredentials, chain_expiry, client, is_node,

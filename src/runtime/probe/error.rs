@@ -9,7 +9,7 @@ use thiserror::Error;
 const REASON_BYTES: usize = 200;
 
 /// Why a probe did not pass.
-#[derive(Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(super) enum ProbeError {
     /// This node could not make the probe.
     #[error("{0}")]

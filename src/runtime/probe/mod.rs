@@ -7,6 +7,7 @@
 mod connect;
 mod error;
 mod http;
+mod logins;
 mod mysql;
 mod targets;
 #[cfg(test)]
@@ -34,7 +35,15 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::{Quoted, Runtime, metrics::names, probe::error::ProbeError};
+use crate::{
+    Quoted, Runtime,
+    metrics::names,
+    probe::{
+        error::ProbeError,
+        logins::{Account, LoginRecord, LoginRecords},
+        mysql::MysqlLogin,
+    },
+};
 
 /// The maximum number of host names that are looked up at one time. Each lookup blocks a thread.
 const MAX_CONCURRENT_LOOKUPS: usize = 16;
@@ -43,9 +52,25 @@ const MAX_CONCURRENT_LOOKUPS: usize = 16;
 pub struct Prober {
     runtime: Arc<Runtime>,
     running: Mutex<JoinSet<()>>,
-    lookups: Arc<Semaphore>,
+    shared: Arc<Shared>,
     delay: Histogram,
+}
+
+/// What all probes of a node use.
+struct Shared {
     targets: ProbeTargets,
+    lookups: Arc<Semaphore>,
+    logins: Mutex<LoginRecords>,
+}
+
+impl Shared {
+    fn new(targets: ProbeTargets, lookups: usize) -> Self {
+        Self {
+            targets,
+            lookups: Arc::new(Semaphore::new(lookups)),
+            logins: Mutex::default(),
+        }
+    }
 }
 
 impl Prober {
@@ -53,14 +78,13 @@ impl Prober {
     /// end with an unknown result.
     pub fn new(runtime: Arc<Runtime>, targets: ProbeTargets) -> Self {
         let running = Mutex::default();
-        let lookups = Arc::new(Semaphore::new(MAX_CONCURRENT_LOOKUPS));
+        let shared = Arc::new(Shared::new(targets, MAX_CONCURRENT_LOOKUPS));
         let delay = runtime.meter().histogram(names::PROBE_DELAY);
         Self {
             runtime,
             running,
-            lookups,
+            shared,
             delay,
-            targets,
         }
     }
 
@@ -80,12 +104,11 @@ impl Prober {
         };
 
         let runtime = self.runtime.clone();
-        let targets = self.targets;
-        let lookups = self.lookups.clone();
+        let shared = self.shared.clone();
         let mut running = self.running.lock();
         while running.try_join_next().is_some() {}
         running.spawn(async move {
-            let result = run(&probe, targets, lookups).await;
+            let result = run(&probe, &shared).await;
             drop(socket);
             report(&runtime, id, result);
         });
@@ -100,8 +123,8 @@ fn report(runtime: &Runtime, probe: ProbeId, result: ProbeResult) {
 
 /// Probes an instance once. A failure of this node itself gives an unknown result, so that it does
 /// not count against the instance.
-async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> ProbeResult {
-    match attempt(probe, targets, lookups).await {
+async fn run(probe: &Probe, shared: &Shared) -> ProbeResult {
+    match attempt(probe, shared).await {
         Ok(()) => ProbeResult::Passed,
         Err(ProbeError::Instance { certain, reason }) => ProbeResult::Failed { certain, reason },
         Err(ProbeError::Inconclusive(error)) => {
@@ -116,26 +139,25 @@ async fn run(probe: &Probe, targets: ProbeTargets, lookups: Arc<Semaphore>) -> P
 
 /// Resolves the address of the instance, connects, and runs its TCP, HTTP or MySQL check, all
 /// within the timeout of the probe.
-async fn attempt(
-    probe: &Probe,
-    targets: ProbeTargets,
-    lookups: Arc<Semaphore>,
-) -> Result<(), ProbeError> {
+async fn attempt(probe: &Probe, shared: &Shared) -> Result<(), ProbeError> {
     let deadline = Instant::now() + Duration::from_millis(probe.timeout);
-    let addresses = allowed_addresses(probe, targets, lookups, deadline).await?;
-
-    let connect_only = probe.checker == HealthChecker::Tcp;
-    let connected = timeout_at(deadline, connect::first_reachable(&addresses, connect_only)).await;
-    let stream = connected.map_err(|_| timed_out(probe, "connect"))??;
+    let lookups = shared.lookups.clone();
+    let addresses = allowed_addresses(probe, shared.targets, lookups, deadline).await?;
+    let connect = async |connect_only: bool| {
+        let connecting = connect::first_reachable(&addresses, connect_only);
+        let connected = timeout_at(deadline, connecting).await;
+        connected.map_err(|_| timed_out(probe, "connect"))?
+    };
 
     match &probe.checker {
         // A TCP probe only has to connect. No probe is ever created with the checker `None`.
-        HealthChecker::Tcp | HealthChecker::None => Ok(()),
+        HealthChecker::Tcp | HealthChecker::None => connect(true).await.map(drop),
         HealthChecker::Http {
             path,
             headers,
             expected_response_code,
         } => {
+            let stream = connect(false).await?;
             let request = http::request(probe, path.reveal(), headers.reveal())?;
             let step = http::describe(&request);
             let exchange = http::exchange(stream, request, *expected_response_code);
@@ -149,14 +171,30 @@ async fn attempt(
             command,
         } => {
             let user = user.as_deref().filter(|user| !user.is_empty());
-            let login = user.map(|user| mysql::MysqlLogin {
+            let login = user.map(|user| MysqlLogin {
                 user,
                 password: password.as_ref().map_or("", Secret::reveal),
                 command: command.as_deref().unwrap_or_default(),
             });
-            timeout_at(deadline, mysql::check_server(stream, login))
-                .await
-                .map_err(|_| timed_out(probe, "MySQL"))?
+            let account = Account::new(probe, login.as_ref());
+            let mut record = shared.logins.lock().get(&account);
+
+            // After a failed login, the probe only looks whether the port is still open.
+            let paused = record.verdict_during_pause(Instant::now());
+            let verdict = match (connect(paused.is_some()).await, paused) {
+                (Ok(_), Some(verdict)) => return verdict,
+                (Ok(stream), None) => {
+                    let limit = (deadline, timed_out(probe, "MySQL"));
+                    mysql::check_server(stream, login, &mut record, limit).await
+                }
+                // A server that restarts forgets the failed logins too.
+                (Err(error), _) => {
+                    record = LoginRecord::default();
+                    Err(error)
+                }
+            };
+            shared.logins.lock().set(Instant::now(), account, record);
+            verdict
         }
     }
 }

@@ -2,26 +2,34 @@
 //!
 //! A server counts connections that end without a login, and after a hundred of them it rejects the
 //! whole machine. So a probe without a user also tries to log in. That the server rejects this
-//! login shows that it works.
+//! login shows that it works. `logins.rs` limits how often a login may fail.
 //!
 //! `mysql_common` knows the packets and the passwords. Here is only what a probe needs of the
 //! conversation.
+
+use std::{sync::Arc, time::Duration};
 
 use compact_str::format_compact;
 use mysql_common::{
     auth::plugins::{AuthProc, ChallengeResponsePlugin, Context},
     constants::CapabilityFlags,
     io::ParseBuf,
-    packets::{AuthPlugin, AuthSwitchRequest, ErrPacket, HandshakePacket, HandshakeResponse},
+    packets::{
+        AuthPlugin, AuthSwitchRequest, ErrPacket, HandshakePacket, HandshakeResponse, SslRequest,
+    },
     proto::{MyDeserialize, MySerialize},
 };
+use roster_net::tls::unverified_client;
 use thiserror::Error;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
+    time::{Instant, timeout_at},
 };
+use tokio_rustls::{TlsConnector, client::TlsStream};
+use tokio_util::either::Either;
 
-use crate::probe::error::ProbeError;
+use crate::probe::{error::ProbeError, logins::LoginRecord};
 
 /// The longest packet that is read.
 const PACKET_BYTES: usize = 64 * 1024;
@@ -44,6 +52,13 @@ const AUTH_SWITCH: u8 = 0xfe;
 const ERROR: u8 = 0xff;
 const QUIT: u8 = 0x01;
 const QUERY: u8 = 0x03;
+/// The error `ER_SECURE_TRANSPORT_REQUIRED`, as a packet has it.
+const NEEDS_TLS: [u8; 2] = 3_159_u16.to_le_bytes();
+
+/// The largest packet that a probe claims to accept.
+const MAX_PACKET_BYTES: u32 = 1 << 24;
+/// The number of the collation `utf8mb4_general_ci`.
+const UTF8: u8 = 45;
 
 /// Who logs in, and what is asked then.
 pub(super) struct MysqlLogin<'a> {
@@ -54,7 +69,7 @@ pub(super) struct MysqlLogin<'a> {
 
 /// A connection to a server, with the number of its next packet.
 struct Conversation {
-    stream: TcpStream,
+    stream: Either<TcpStream, Box<TlsStream<TcpStream>>>,
     next_sequence_id: u8,
 }
 
@@ -124,10 +139,62 @@ impl Conversation {
         let mut packet = (content.len() as u32).to_le_bytes().to_vec();
         packet[3] = self.next_sequence_id;
         packet.extend_from_slice(content);
-        self.stream
-            .write_all(&packet)
+        let written = async {
+            self.stream.write_all(&packet).await?;
+            self.stream.flush().await
+        };
+        written.await.map_err(|error| failed(&error))
+    }
+
+    /// Reads the first packet of the server.
+    async fn read_greeting(&mut self) -> Result<HandshakePacket<'static>, ProbeError> {
+        let packet = self.read().await?;
+        if packet[0] == ERROR {
+            return Err(server_error(&packet, Sent::InsteadOfGreeting));
+        }
+        let greeting = HandshakePacket::deserialize((), &mut ParseBuf(&packet));
+        Ok(greeting.map_err(|_| protocol_violation())?.into_owned())
+    }
+
+    fn is_encrypted(&self) -> bool {
+        matches!(self.stream, Either::Right(_))
+    }
+
+    /// The features that both sides use on this connection.
+    fn capabilities(&self, greeting: &HandshakePacket<'_>) -> CapabilityFlags {
+        let mut own = CapabilityFlags::CLIENT_PROTOCOL_41
+            | CapabilityFlags::CLIENT_SECURE_CONNECTION
+            | CapabilityFlags::CLIENT_PLUGIN_AUTH;
+        own.set(CapabilityFlags::CLIENT_SSL, self.is_encrypted());
+        greeting.capabilities() & own
+    }
+
+    /// Switches to TLS after the greeting. As in MySQL's own client, the certificate is not
+    /// verified, because most servers have generated theirs.
+    async fn start_tls(mut self, greeting: &HandshakePacket<'_>) -> Result<Self, ProbeError> {
+        let capabilities = self.capabilities(greeting) | CapabilityFlags::CLIENT_SSL;
+        let mut request = Vec::new();
+        SslRequest::new(capabilities, MAX_PACKET_BYTES, UTF8).serialize(&mut request);
+        self.write(&request).await?;
+
+        let Either::Left(socket) = self.stream else {
+            return Ok(self);
+        };
+        let encrypted = async {
+            let config = unverified_client().map_err(std::io::Error::other)?;
+            let name = socket.peer_addr()?.ip().into();
+            TlsConnector::from(Arc::new(config))
+                .connect(name, socket)
+                .await
+        };
+        // The server may be healthy, and only support other versions of TLS.
+        let socket = encrypted
             .await
-            .map_err(|error| failed(&error))
+            .map_err(|error| ProbeError::Inconclusive(format!("MySQL: TLS: {error}")))?;
+        Ok(Self {
+            stream: Either::Right(Box::new(socket)),
+            next_sequence_id: self.next_sequence_id.wrapping_add(1),
+        })
     }
 
     /// Sends a command such as `QUERY`, which starts a new sequence of packets.
@@ -140,28 +207,75 @@ impl Conversation {
 /// Runs a MySQL probe: reads the greeting, logs in, and runs the login's query if it has one.
 /// Without a `login` it tries a dummy user and passes even if that is denied, because MySQL blocks
 /// hosts that keep connecting without logging in.
+///
+/// Notes in `record` how the login has ended. At the `deadline`, the result is `timeout`.
 pub(super) async fn check_server(
     stream: TcpStream,
     login: Option<MysqlLogin<'_>>,
+    record: &mut LoginRecord,
+    (deadline, timeout): (Instant, ProbeError),
 ) -> Result<(), ProbeError> {
     let mut server = Conversation {
-        stream,
+        stream: Either::Left(stream),
         next_sequence_id: 0,
     };
-    let first_packet = server.read().await?;
-    if first_packet[0] == ERROR {
-        return Err(server_error(&first_packet, Sent::InsteadOfGreeting));
-    }
-    let greeting = HandshakePacket::deserialize((), &mut ParseBuf(&first_packet))
-        .map_err(|_| protocol_violation())?;
+    let needs_tls = std::mem::take(&mut record.needs_tls);
+    let greeted = timeout_at(deadline, async move {
+        let greeting = server.read_greeting().await?;
+        if needs_tls
+            && greeting
+                .capabilities()
+                .contains(CapabilityFlags::CLIENT_SSL)
+        {
+            server = server.start_tls(&greeting).await?;
+        }
+        Ok::<_, ProbeError>((server, greeting))
+    });
+    let (mut server, greeting) = greeted.await.map_err(|_| timeout.clone())??;
+    record.needs_tls = server.is_encrypted();
 
-    let Some(login) = login else {
-        return log_in_as_nobody(&mut server, &greeting).await;
+    let nobody = MysqlLogin {
+        user: NOBODY,
+        password: "",
+        command: "",
     };
+    let started = Instant::now();
+    let logging_in = log_in(&mut server, &greeting, login.as_ref().unwrap_or(&nobody));
+    let logged_in = timeout_at(deadline, logging_in).await;
+    let now = Instant::now();
 
-    log_in(&mut server, &greeting, &login).await?;
-    if !login.command.trim().is_empty() {
-        query(&mut server, login.command).await?;
+    // A login that has no answer in time counts as delayed, however short the timeout is.
+    let took = logged_in.as_ref().map_or(Duration::MAX, |_| now - started);
+    let verdict = match (logged_in, login) {
+        (Ok(Ok(())), login) => {
+            record.failure = None;
+            let command = login.map_or("", |login| login.command);
+            return timeout_at(deadline, finish(server, command))
+                .await
+                .map_err(|_| timeout)?;
+        }
+        (Ok(Err(LoginError::Other(error @ ProbeError::Instance { .. }))), _) => return Err(error),
+        (Ok(Err(LoginError::Failed(error))), _) => Err(error),
+        // The server has greeted, and has shown that it works. Nobody expects this login to succeed.
+        (_, None) => Ok(()),
+
+        (Ok(Err(LoginError::NeedsTls(error))), Some(_)) if !needs_tls => {
+            record.needs_tls = true;
+            return Err(error);
+        }
+        (Ok(Err(error)), Some(_)) => Err(error.into()),
+        // Only a login after failed ones is delayed on purpose. Any other server is just slow.
+        (Err(_), Some(_)) if record.failure.is_none() => return Err(timeout),
+        (Err(_), Some(_)) => Err(timeout),
+    };
+    record.fail(now, took, verdict.clone());
+    verdict
+}
+
+/// Runs the query of a probe, if it has one, and logs out.
+async fn finish(mut server: Conversation, command: &str) -> Result<(), ProbeError> {
+    if !command.trim().is_empty() {
+        query(&mut server, command).await?;
     }
 
     // Whether the server reads this does not matter any more.
@@ -169,29 +283,11 @@ pub(super) async fn check_server(
     Ok(())
 }
 
-/// Tries to log in as a dummy user, for a probe without a configured one.
-async fn log_in_as_nobody(
-    server: &mut Conversation,
-    greeting: &HandshakePacket<'_>,
-) -> Result<(), ProbeError> {
-    let nobody = MysqlLogin {
-        user: NOBODY,
-        password: "",
-        command: "",
-    };
-    match log_in(server, greeting, &nobody).await {
-        // A server that denies the login has shown that it works.
-        Ok(()) | Err(LoginError::Denied(_)) => Ok(()),
-        // Probes lack the login method, which is no fault of the server.
-        Err(LoginError::Other(ProbeError::Inconclusive(_))) => Ok(()),
-        Err(LoginError::Other(error)) => Err(error),
-    }
-}
-
 /// What a login method needs to know.
 struct MysqlAuthData<'a> {
     password: &'a str,
     scramble: &'a [u8],
+    is_encrypted: bool,
 }
 
 impl Context for MysqlAuthData<'_> {
@@ -204,7 +300,7 @@ impl Context for MysqlAuthData<'_> {
     }
 
     fn is_tls_transport(&self) -> bool {
-        false
+        self.is_encrypted
     }
 
     fn scramble(&self) -> &[u8] {
@@ -217,7 +313,7 @@ impl Context for MysqlAuthData<'_> {
 }
 
 /// Starts the authentication plugin that the server asks for. Rejects the plugin that sends the
-/// password in clear text, because the connection is not encrypted.
+/// password in clear text, because the server is not authenticated.
 fn method(plugin: &AuthPlugin<'_>) -> Result<AuthProc, ProbeError> {
     let known = AuthProc::init(plugin)
         .ok()
@@ -240,6 +336,12 @@ enum LoginError {
     /// The server does not know the user, or the password is wrong.
     #[error(transparent)]
     Denied(ProbeError),
+    /// The server has another reason, such as a locked account or too many connections.
+    #[error(transparent)]
+    Failed(ProbeError),
+    /// The server accepts logins only over TLS.
+    #[error(transparent)]
+    NeedsTls(ProbeError),
     /// The login did not come to an end.
     #[error(transparent)]
     Other(#[from] ProbeError),
@@ -248,7 +350,10 @@ enum LoginError {
 impl From<LoginError> for ProbeError {
     fn from(error: LoginError) -> Self {
         match error {
-            LoginError::Denied(error) | LoginError::Other(error) => error,
+            LoginError::Denied(error)
+            | LoginError::Failed(error)
+            | LoginError::NeedsTls(error)
+            | LoginError::Other(error) => error,
         }
     }
 }
@@ -260,6 +365,7 @@ struct Authenticator<'a> {
     /// The random bytes of the server that the password is mixed with.
     scramble: Vec<u8>,
     password: &'a str,
+    is_encrypted: bool,
 }
 
 impl<'a> Authenticator<'a> {
@@ -268,12 +374,14 @@ impl<'a> Authenticator<'a> {
         plugin: AuthPlugin<'_>,
         scramble: Vec<u8>,
         password: &'a str,
+        server: &Conversation,
     ) -> Result<Self, ProbeError> {
         Ok(Self {
             method: method(&plugin)?,
             plugin: plugin.into_owned(),
             scramble,
             password,
+            is_encrypted: server.is_encrypted(),
         })
     }
 
@@ -289,6 +397,7 @@ impl<'a> Authenticator<'a> {
         let data = MysqlAuthData {
             password: self.password,
             scramble: &self.scramble,
+            is_encrypted: self.is_encrypted,
         };
         match self.method.run(data, challenge) {
             Ok(answer) => Ok(answer.data().map(<[u8]>::to_vec)),
@@ -300,25 +409,22 @@ impl<'a> Authenticator<'a> {
     fn answer_greeting(
         &mut self,
         greeting: &HandshakePacket<'_>,
+        capabilities: CapabilityFlags,
         user: &str,
     ) -> Result<Vec<u8>, ProbeError> {
         let proof = self.first_answer()?;
         let version = greeting.server_version_parsed().unwrap_or((8, 0, 0));
         let database = None::<&[u8]>;
-        let own_capabilities = CapabilityFlags::CLIENT_PROTOCOL_41
-            | CapabilityFlags::CLIENT_SECURE_CONNECTION
-            | CapabilityFlags::CLIENT_PLUGIN_AUTH;
         let connect_attributes = None;
-        let max_packet_bytes = 1 << 24;
         let response = HandshakeResponse::new(
             Some(proof),
             version,
             Some(user.as_bytes()),
             database,
             Some(self.plugin.borrow()),
-            greeting.capabilities() & own_capabilities,
+            capabilities,
             connect_attributes,
-            max_packet_bytes,
+            MAX_PACKET_BYTES,
         );
 
         let mut bytes = Vec::new();
@@ -337,14 +443,19 @@ async fn log_in(
     let plugin = greeting
         .auth_plugin()
         .unwrap_or(AuthPlugin::MysqlNativePassword);
-    let mut authenticator = Authenticator::new(plugin, greeting.nonce(), login.password)?;
-    let response = authenticator.answer_greeting(greeting, login.user)?;
+    let mut authenticator = Authenticator::new(plugin, greeting.nonce(), login.password, server)?;
+    let capabilities = server.capabilities(greeting);
+    let response = authenticator.answer_greeting(greeting, capabilities, login.user)?;
     server.write(&response).await?;
 
     for _ in 0..MAX_LOGIN_STEPS {
         let packet = server.read().await?;
         match &packet[..] {
             [OK, ..] => return Ok(()),
+            [ERROR, rest @ ..] if rest.starts_with(&NEEDS_TLS) => {
+                let reason = "MySQL: the server requires TLS".to_owned();
+                return Err(LoginError::NeedsTls(ProbeError::Inconclusive(reason)));
+            }
             // After the error code come `#` and the SQL state. Class 28 is a denied login.
             [ERROR, _, _, b'#', b'2', b'8', ..] => {
                 return Err(LoginError::Denied(server_error(
@@ -352,13 +463,19 @@ async fn log_in(
                     Sent::AfterGreeting,
                 )));
             }
-            [ERROR, ..] => return Err(server_error(&packet, Sent::AfterGreeting).into()),
+            [ERROR, ..] => {
+                return Err(LoginError::Failed(server_error(
+                    &packet,
+                    Sent::AfterGreeting,
+                )));
+            }
             // The server asks for another plugin.
             [AUTH_SWITCH, ..] => {
                 let switch = AuthSwitchRequest::deserialize((), &mut ParseBuf(&packet))
                     .map_err(|_| protocol_violation())?;
                 let scramble = switch.plugin_data().to_vec();
-                authenticator = Authenticator::new(switch.auth_plugin(), scramble, login.password)?;
+                authenticator =
+                    Authenticator::new(switch.auth_plugin(), scramble, login.password, server)?;
                 server.write(&authenticator.first_answer()?).await?;
             }
             [MORE, challenge @ ..] if challenge.len() <= MAX_CHALLENGE_BYTES => {

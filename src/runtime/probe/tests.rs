@@ -2,8 +2,9 @@
 
 use mysql_common::{
     constants::{CapabilityFlags, StatusFlags},
-    packets::HandshakePacket,
-    proto::MySerialize,
+    io::ParseBuf,
+    packets::{HandshakePacket, SslRequest},
+    proto::{MyDeserialize, MySerialize},
 };
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -29,7 +30,7 @@ async fn listen() -> (TcpListener, u16) {
 }
 
 async fn outcome(probe: Probe) -> ProbeResult {
-    run(&probe, ProbeTargets::All, Arc::new(Semaphore::new(1))).await
+    run(&probe, &Shared::new(ProbeTargets::All, 1)).await
 }
 
 async fn check(port: u16, checker: HealthChecker) -> ProbeResult {
@@ -120,12 +121,9 @@ async fn a_host_that_cannot_be_resolved_does_not_pass() {
 
 #[tokio::test(start_paused = true)]
 async fn the_result_is_unknown_while_all_lookups_are_busy() {
-    let no_permits = Arc::new(Semaphore::new(0));
-
     let result = run(
         &probe("a", 80, HealthChecker::Tcp),
-        ProbeTargets::All,
-        no_permits,
+        &Shared::new(ProbeTargets::All, 0),
     )
     .await;
 
@@ -208,32 +206,37 @@ enum Login {
     Denied,
 }
 
+async fn greet(socket: &mut TcpStream) {
+    let flags = CapabilityFlags::CLIENT_PROTOCOL_41
+        | CapabilityFlags::CLIENT_SECURE_CONNECTION
+        | CapabilityFlags::CLIENT_PLUGIN_AUTH
+        | CapabilityFlags::CLIENT_SSL;
+    let (rest, method) = (
+        Some(&b"123456789012\0"[..]),
+        Some(&b"caching_sha2_password\0"[..]),
+    );
+    let mut greeting = Vec::new();
+    HandshakePacket::new(
+        10,
+        &b"8.0.40"[..],
+        1,
+        [7; 8],
+        rest,
+        flags,
+        45,
+        StatusFlags::empty(),
+        method,
+    )
+    .serialize(&mut greeting);
+    send(socket, 0, &greeting).await;
+}
+
 /// A MySQL server for one connection. `read_only` is the answer to the query.
 async fn mysql_server(outcome: Login, read_only: &'static [u8]) -> u16 {
     let (listener, port) = listen().await;
     tokio::spawn(async move {
         let (mut socket, _) = listener.accept().await.expect("a connection");
-        let flags = CapabilityFlags::CLIENT_PROTOCOL_41
-            | CapabilityFlags::CLIENT_SECURE_CONNECTION
-            | CapabilityFlags::CLIENT_PLUGIN_AUTH;
-        let (rest, method) = (
-            Some(&b"123456789012\0"[..]),
-            Some(&b"caching_sha2_password\0"[..]),
-        );
-        let mut greeting = Vec::new();
-        HandshakePacket::new(
-            10,
-            &b"8.0.40"[..],
-            1,
-            [7; 8],
-            rest,
-            flags,
-            45,
-            StatusFlags::empty(),
-            method,
-        )
-        .serialize(&mut greeting);
-        send(&mut socket, 0, &greeting).await;
+        greet(&mut socket).await;
         let login = receive(&mut socket).await;
         if login.windows(13).any(|part| part == b"roster-check\0") {
             return send(
@@ -314,6 +317,91 @@ async fn a_mysql_check_logs_in_and_asks() {
     );
 }
 
+/// A MySQL server that answers each login with `answer`. Also returns the first
+/// packet of each client.
+async fn stubborn_mysql_server(
+    answer: &'static [u8],
+) -> (u16, Arc<Mutex<Vec<Vec<u8>>>>, JoinHandle<()>) {
+    let (listener, port) = listen().await;
+    let logins = Arc::<Mutex<Vec<_>>>::default();
+    let seen = logins.clone();
+    let server = tokio::spawn(async move {
+        while let Ok((mut socket, _)) = listener.accept().await {
+            let logins = seen.clone();
+            tokio::spawn(async move {
+                greet(&mut socket).await;
+                let login = receive(&mut socket).await;
+                if !login.is_empty() {
+                    logins.lock().push(login);
+                    send(&mut socket, 2, answer).await;
+                }
+            });
+        }
+    });
+    (port, logins, server)
+}
+
+fn mysql_check(port: u16, password: Option<&str>) -> Probe {
+    let checker = HealthChecker::Mysql {
+        user: password.map(|_| "checker".into()),
+        password: password.map(Into::into),
+        command: None,
+    };
+    probe("127.0.0.1", port, checker)
+}
+
+#[tokio::test]
+async fn a_failed_mysql_login_is_not_repeated_by_the_next_probes() {
+    let (port, logins, server) = stubborn_mysql_server(b"\xff\x15\x04#28000Denied").await;
+    let shared = Shared::new(ProbeTargets::All, 1);
+    let denied = certain_failure("MySQL: Denied (1045)");
+
+    for (password, expected) in [
+        (None, ProbeResult::Passed),
+        (Some("wrong"), denied.clone()),
+        (Some("corrected"), denied),
+    ] {
+        for _ in 0..3 {
+            assert_eq!(run(&mysql_check(port, password), &shared).await, expected);
+        }
+        assert_eq!(std::mem::take(&mut *logins.lock()).len(), 1, "{password:?}");
+    }
+
+    // A server that stops is noticed during the pause.
+    server.abort();
+    server.await.expect_err("was aborted");
+    let stopped = run(&mysql_check(port, None), &shared).await;
+    assert_eq!(stopped, certain_failure("connect: refused"));
+}
+
+#[tokio::test]
+async fn a_login_to_a_locked_mysql_account_is_not_repeated_either() {
+    let (port, logins, _server) = stubborn_mysql_server(b"\xff\x2e\x0c#HY000Locked").await;
+    let shared = Shared::new(ProbeTargets::All, 1);
+
+    for _ in 0..3 {
+        let result = run(&mysql_check(port, Some("secret")), &shared).await;
+        assert_eq!(result, certain_failure("MySQL: Locked (3118)"));
+    }
+    assert_eq!(logins.lock().len(), 1);
+}
+
+#[tokio::test]
+async fn a_mysql_server_that_demands_tls_is_not_unhealthy() {
+    let (port, logins, _server) = stubborn_mysql_server(b"\xff\x57\x0c#HY000Insecure").await;
+    let shared = Shared::new(ProbeTargets::All, 1);
+    let result = run(&mysql_check(port, None), &shared).await;
+    assert_eq!(result, ProbeResult::Passed);
+
+    for _ in 0..2 {
+        let result = run(&mysql_check(port, Some("secret")), &shared).await;
+        assert_eq!(result, ProbeResult::Unknown);
+    }
+    let last = logins.lock().pop().expect("a packet");
+    let request = SslRequest::deserialize((), &mut ParseBuf(&last)).expect("asks for TLS");
+    assert!(request.capabilities().contains(CapabilityFlags::CLIENT_SSL));
+}
+
 #[tokio::test]
 async fn a_node_for_other_machines_does_not_check_its_own() {
     let (_listener, port) = listen().await;
@@ -330,8 +418,7 @@ async fn a_node_for_other_machines_does_not_check_its_own() {
     ] {
         let result = run(
             &probe(host, port, HealthChecker::Tcp),
-            targets,
-            Arc::new(Semaphore::new(1)),
+            &Shared::new(targets, 1),
         )
         .await;
         assert_eq!(result, ProbeResult::Unknown, "{host}");
