@@ -1,10 +1,10 @@
 //! The command `roster instance drain`, and the texts of all drains.
 
-use std::{net::SocketAddr, process::ExitCode, time::Duration};
+use std::{collections::BTreeSet, net::SocketAddr, process::ExitCode, time::Duration};
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, HostPort};
+use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, HostPort, shell_quote};
 use roster_process::terminal::say;
 use roster_schema::{
     DrainAllRequest, DrainProgress, DrainRequest, DrainResponse, Endpoint, EndpointInput,
@@ -54,10 +54,13 @@ pub(super) struct DrainArgs {
     /// Address of the instance.
     #[arg(value_name = "IP:PORT", value_parser = grammar::instance_address)]
     address: Option<HostPort>,
-    /// Namespace of the services.
-    #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
+    /// Namespace of the services [default: public]
+    #[arg(long, short)]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
-    namespace: String,
+    namespace: Option<String>,
+    /// Drain the address in all namespaces.
+    #[arg(long, conflicts_with = "address")]
+    all_namespaces: bool,
     /// Group of the service. Without a service, the drain covers all groups.
     #[arg(long, short, default_value = DEFAULT_GROUP, requires = "address")]
     group: String,
@@ -99,9 +102,10 @@ pub(super) async fn run(args: DrainArgs) -> anyhow::Result<ExitCode> {
 
 async fn drain_one_service(args: &DrainArgs, address: &HostPort) -> anyhow::Result<ExitCode> {
     let service = &args.service;
+    let namespace = args.namespace.as_deref().unwrap_or(DEFAULT_NAMESPACE);
     let request = DrainRequest {
         service: ServiceReference {
-            namespace: (&args.namespace).into(),
+            namespace: namespace.into(),
             group: (&args.group).into(),
             service: service.into(),
         },
@@ -121,15 +125,25 @@ async fn drain_one_service(args: &DrainArgs, address: &HostPort) -> anyhow::Resu
         describe(&format!("{address} of {service}"), &result, was_drained)
     };
     if !result.other_services.is_empty() {
-        let command = format!("roster instance drain {address} -n {}", args.namespace);
+        let mut others = result.other_services.iter();
+        let scope = if others.all(|service| service.namespace == namespace) {
+            format!("-n {}", shell_quote(namespace))
+        } else {
+            "--all-namespaces".to_owned()
+        };
+        let command = format!("roster instance drain {address} {scope}");
         text = format!("{text}\nbefore you stop the application, run: {command}");
     }
     args.report(&result, was_drained, &text)
 }
 
 async fn drain_all_services(args: &DrainArgs, address: &HostPort) -> anyhow::Result<ExitCode> {
+    let namespace = match &args.namespace {
+        _ if args.all_namespaces => "*",
+        named => named.as_deref().unwrap_or_default(),
+    };
     let request = DrainAllRequest {
-        namespace: (&args.namespace).into(),
+        namespace: namespace.into(),
         ip: address.host.clone(),
         port: address.port,
         timeout_millis: Some(millis(args.wait.timeout)),
@@ -145,7 +159,7 @@ async fn drain_all_services(args: &DrainArgs, address: &HostPort) -> anyhow::Res
     if !result.services.is_empty() {
         lines.push(format!("services: {}", name_services(&result.services)));
     }
-    if result.instance_count == 0 {
+    if result.instance_count == 0 && !result.in_use_elsewhere {
         lines.push(format!(
             "nothing to do: no service still has an instance {address}"
         ));
@@ -228,7 +242,9 @@ pub(super) fn describe_outcome(subject: &str, result: &DrainResponse) -> String 
 
     let mut lines = describe_unseen_clients(progress);
     let seconds = progress.elapsed_millis as f64 / 1_000.0;
-    if !result.drained {
+    if result.in_use_elsewhere {
+        lines.push(describe_other_namespaces(subject, &result.other_services));
+    } else if !result.drained {
         lines.push(format!(
             "{subject} is no longer listed, but some clients may still use it"
         ));
@@ -262,6 +278,24 @@ pub(super) fn describe_outcome(subject: &str, result: &DrainResponse) -> String 
         ));
     }
     lines.join("\n")
+}
+
+/// Says why it is not safe to stop `subject`, although the drain itself is complete.
+fn describe_other_namespaces(subject: &str, others: &[ServiceName]) -> String {
+    let namespaces: BTreeSet<&str> = others.iter().map(|service| &*service.namespace).collect();
+    if namespaces.is_empty() {
+        return format!(
+            "do not stop {subject}: it also serves a namespace that you may not read. If that is \
+             another machine with the same address, name your namespace with --namespace"
+        );
+    }
+
+    let namespaces = printable(&Vec::from_iter(namespaces).join(", "));
+    format!(
+        "do not stop {subject}: it also serves these namespaces: {namespaces}. Add \
+         --all-namespaces, or if that is another machine with the same address, name your \
+         namespace with --namespace"
+    )
 }
 
 /// Joins the names of services, safe to print. Namespace and group are left out if both are the

@@ -3,7 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use clap::{Args, Subcommand};
-use roster_model::limits::MAINTENANCE_MILLIS;
+use roster_model::{DEFAULT_NAMESPACE, limits::MAINTENANCE_MILLIS};
 use roster_process::terminal::say;
 use roster_schema::{
     DisabledList, DisabledListParams, ErrorCode, HostDrainRequest, HostMaintenance, HostParams,
@@ -55,10 +55,13 @@ pub(super) struct HostArgs {
     /// IP address or host name, exactly as the instances registered it.
     #[arg(value_parser = host_without_port)]
     ip: String,
-    /// Namespaces of the instances. Can be repeated or comma-separated.
-    #[arg(long, short, default_value = roster_model::DEFAULT_NAMESPACE, value_delimiter = ',')]
+    /// Namespaces of the instances. Can be repeated or comma-separated [default: public]
+    #[arg(long, short, value_delimiter = ',')]
     #[arg(env = grammar::NAMESPACE_VARIABLE, value_parser = grammar::one_namespace)]
     namespace: Vec<String>,
+    /// Cover each namespace in which the host has instances or is in maintenance.
+    #[arg(long)]
+    all_namespaces: bool,
     #[command(flatten)]
     plan: PlanArgs,
     #[command(flatten)]
@@ -77,7 +80,7 @@ pub(super) struct DrainArgs {
     #[arg(value_parser = crate::duration_up_to::<MAINTENANCE_MILLIS>)]
     duration: Duration,
     /// Accept a host without instances in a namespace, for example because it is down.
-    #[arg(long)]
+    #[arg(long, conflicts_with = "all_namespaces")]
     allow_empty: bool,
     #[command(flatten)]
     wait: WaitArgs,
@@ -96,7 +99,8 @@ pub(super) async fn run(command: HostCommand) -> anyhow::Result<ExitCode> {
     match command {
         HostCommand::List { namespace, target } => list(&namespace, &target).await,
         HostCommand::Drain(args) => drain(args).await.map_err(|error| {
-            let advice = "If the host is down, add --allow-empty";
+            let advice =
+                "If the host is down, add --allow-empty, and name its namespaces with --namespace";
             with_advice(error, ErrorCode::AddressNotFound, advice)
         }),
         HostCommand::Enable { host, missing } => enable(host, missing).await,
@@ -146,8 +150,14 @@ pub(super) fn format_hosts(in_maintenance: &[HostMaintenance]) -> String {
 }
 
 impl HostArgs {
-    /// Sorts the namespaces, and drops repeated ones. Each gets one request.
+    /// Sorts the namespaces, and drops repeated ones. Each gets one request, in which `*` stands for
+    /// all, and an empty text for the default.
     fn with_distinct_namespaces(mut self) -> Self {
+        if self.all_namespaces {
+            self.namespace = vec!["*".to_owned()];
+        } else if self.namespace.is_empty() {
+            self.namespace.push(String::new());
+        }
         self.namespace.sort();
         self.namespace.dedup();
         self
@@ -159,6 +169,7 @@ async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
     let HostArgs {
         ip,
         namespace: namespaces,
+        all_namespaces: _,
         plan,
         target,
     } = args.host.with_distinct_namespaces();
@@ -199,7 +210,14 @@ async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
             .other_services
             .retain(|service| !namespaces.contains(&service.namespace.to_string()));
 
-        let subject = printable(&format!("{ip} in {namespace}"));
+        let subject = printable(&match namespace.as_str() {
+            "" => format!("{ip} in {DEFAULT_NAMESPACE}"),
+            "*" => {
+                let covered = namespaces_in_maintenance(&target, &ip).await?;
+                format!("{ip} in {}", covered.join(", "))
+            }
+            named => format!("{ip} in {named}"),
+        });
         let mut lines = Vec::new();
         if let Some(maintenance) = &result.maintenance {
             let end = moment(maintenance.ends_at);
@@ -208,6 +226,11 @@ async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
         if !result.services.is_empty() {
             lines.push(format!("services: {}", name_services(&result.services)));
         }
+        let subject = if result.in_use_elsewhere {
+            printable(&ip)
+        } else {
+            subject
+        };
         lines.push(describe_outcome(&subject, &result));
         target.report(&result, &lines.join("\n"))?;
     }
@@ -216,12 +239,34 @@ async fn drain(args: DrainArgs) -> anyhow::Result<ExitCode> {
 
 /// Runs `roster host enable`, for one namespace after the other.
 async fn enable(args: HostArgs, missing: IgnoreNotFound) -> anyhow::Result<ExitCode> {
-    let args = args.with_distinct_namespaces();
+    let mut args = args.with_distinct_namespaces();
+    if args.all_namespaces {
+        args.namespace = namespaces_in_maintenance(&args.target, &args.ip).await?;
+    }
     for namespace in &args.namespace {
         let result = end_maintenance(&args, namespace).await;
         missing.apply(&[ErrorCode::MaintenanceNotFound], result)?;
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// The namespaces in which the host is in maintenance. Without any, the default one, for which the
+/// node then reports that.
+async fn namespaces_in_maintenance(target: &ApiArgs, ip: &str) -> anyhow::Result<Vec<String>> {
+    let params = DisabledListParams {
+        namespace: "*".into(),
+        ip: ip.into(),
+    };
+    let list = target
+        .call(endpoints::LIST_DISABLED_INSTANCES, &params)
+        .await?;
+
+    let namespaces = list.hosts.iter().map(|host| host.namespace.to_string());
+    let mut namespaces = Vec::from_iter(namespaces);
+    if namespaces.is_empty() {
+        namespaces.push(String::new());
+    }
+    Ok(namespaces)
 }
 
 /// Ends the maintenance in one namespace, and prints which one that was.

@@ -27,6 +27,25 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The most services that a response names as not drained.
 const MAX_OTHER_SERVICES: usize = 100;
 
+/// What must receive no more traffic for a drain to succeed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extent {
+    /// The service or the namespace that the request names. Namespaces may have overlapping
+    /// networks, so the same address in another one may be another machine.
+    Named,
+    /// The address in all namespaces, because the sender is about to stop what runs there.
+    Everywhere,
+}
+
+impl Extent {
+    pub(crate) fn of(namespace: &str) -> Self {
+        match namespace.trim() {
+            "" | "*" => Self::Everywhere,
+            _ => Self::Named,
+        }
+    }
+}
+
 /// Takes an instance out of all lists, and waits until no client uses it or the timeout ends. The
 /// response names the clients that still may. With `undo` it puts the instance back.
 pub(crate) async fn drain(
@@ -52,7 +71,7 @@ pub(crate) async fn drain(
         undo: true,
         ..request
     });
-    prepare(context, target, wait, undo)
+    prepare(context, target, wait, undo, Extent::Named)
 }
 
 /// Like [`drain`], for all services of a namespace that have an instance at the address. It drains
@@ -61,10 +80,18 @@ pub(crate) async fn drain_all(
     context: &Context,
     request: DrainAllRequest,
 ) -> ApiResult<Prepared<'_, DrainResponse>> {
-    let host = resolve::address(context, &request).await?;
+    let principal = Box::new(context.principal.clone());
+    let scope = if request.namespace == "*" {
+        resolve::namespaces_at(context, &request.ip, Some(request.port)).await?;
+        DrainScope::AllNamespaces(principal)
+    } else {
+        let host = resolve::address(context, &request).await?;
+        DrainScope::Namespace(host.namespace, principal)
+    };
+    let extent = Extent::of(&request.namespace);
     let target = DrainTarget {
-        scope: DrainScope::Namespace(host.namespace, Box::new(context.principal.clone())),
-        ip: host.ip,
+        scope,
+        ip: request.ip.clone(),
         port: request.port,
     };
     let wait = check_wait(request.timeout_millis, request.grace_millis)?;
@@ -76,7 +103,7 @@ pub(crate) async fn drain_all(
         undo: true,
         ..request
     });
-    prepare(context, target, wait, undo)
+    prepare(context, target, wait, undo, extent)
 }
 
 /// The change that drains a target, and that the request `undo` takes back.
@@ -85,6 +112,7 @@ fn prepare(
     target: DrainTarget,
     wait: DrainWait,
     undo: EndpointRequest,
+    extent: Extent,
 ) -> ApiResult<Prepared<'_, DrainResponse>> {
     let change = Change {
         proposals: context.api.drains().proposals(&target, false)?,
@@ -99,7 +127,7 @@ fn prepare(
             .drains()
             .drain(&target, wait, context.writer())
             .await?;
-        describe(context, report, &target.ip, Some(target.port)).await
+        describe(context, report, &target.ip, Some(target.port), extent).await
     }))
 }
 
@@ -194,6 +222,7 @@ pub(crate) async fn describe(
     report: DrainReport,
     ip: &str,
     port: Option<u16>,
+    extent: Extent,
 ) -> ApiResult<DrainResponse> {
     let mut other_services = Vec::new();
     for service in context
@@ -208,9 +237,14 @@ pub(crate) async fn describe(
         }
     }
 
+    let in_use_elsewhere = report.drained
+        && extent == Extent::Everywhere
+        && context.api.drains().is_in_use(ip, port)?;
+
     let services = report.services.iter().map(ServiceName::from).collect();
     Ok(DrainResponse {
-        drained: report.drained,
+        drained: report.drained && !in_use_elsewhere,
+        in_use_elsewhere,
         instance_count: report.instances,
         services,
         other_services,

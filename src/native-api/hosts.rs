@@ -10,7 +10,7 @@ use roster_schema::{
 };
 
 use crate::{
-    drain::{check_wait, describe},
+    drain::{Extent, check_wait, describe},
     not_blank,
     plans::{Prepared, propose_all},
     resolve,
@@ -19,14 +19,21 @@ use crate::{
 /// Long enough that a host does not return in the middle of a working day.
 const DEFAULT_DURATION: Millis = 24 * 3_600_000;
 
-/// `POST /roster/v1/hosts/maintenance`: hides all instances that a host has in a namespace, now and
-/// later, and waits until no client uses them or the timeout ends.
+/// `POST /roster/v1/hosts/maintenance`: hides all instances that a host has in a namespace or in
+/// all, now and later, and waits until no client uses them or the timeout ends.
 pub(crate) async fn drain(
     context: &Context,
     request: HostDrainRequest,
 ) -> ApiResult<Prepared<'_, DrainResponse>> {
     let Context { api, principal, .. } = context;
-    let host = resolve::host(context, &request.namespace, &request.ip).await?;
+    let namespaces = match request.namespace.as_str() {
+        "*" => resolve::namespaces_at(context, &request.ip, None).await?,
+        _ => [request.namespace.clone()].into(),
+    };
+    let mut hosts = Vec::new();
+    for namespace in &namespaces {
+        hosts.push(resolve::host(context, namespace, &request.ip).await?);
+    }
 
     let reason = check_reason(&request.reason)?;
     let duration = request.duration_millis.unwrap_or(DEFAULT_DURATION);
@@ -36,38 +43,46 @@ pub(crate) async fn drain(
     }
     let wait = check_wait(request.timeout_millis, request.grace_millis)?;
 
-    // A host without instances is usually a mistake, unless its maintenance is being extended.
-    let is_new = api.drains().maintenance(&host)?.is_none();
-    if is_new && !request.allow_empty {
-        resolve::require_instances_on(context, &host).await?;
+    let mut change = Change::default();
+    let mut begun = Vec::new();
+    let mut described = None;
+    for host in hosts {
+        // A host without instances is usually a mistake, unless its maintenance is being extended.
+        let is_new = api.drains().maintenance(&host)?.is_none();
+        if is_new && !request.allow_empty {
+            resolve::require_instances_on(context, &host).await?;
+        }
+        if is_new && namespaces.len() == 1 {
+            let end = endpoints::ENABLE_HOST.request(&HostParams {
+                namespace: host.namespace.as_str().into(),
+                ip: host.ip.as_str().into(),
+            });
+            change.undo = Some(end.into());
+        }
+
+        let maintenance =
+            api.drains()
+                .new_maintenance(&host, principal.requester(), reason, duration)?;
+        described.get_or_insert_with(|| HostMaintenance::from(&maintenance));
+        change
+            .host_instances
+            .extend(api.drains().instances_on(&host)?);
+        begun.push((host, maintenance.at));
+        let begin = MaintenanceOperation::Begin(Box::new(maintenance));
+        change.proposals.push(Proposal::Maintenance(begin));
     }
 
-    let maintenance =
-        api.drains()
-            .new_maintenance(&host, principal.requester(), reason, duration)?;
-    let described = HostMaintenance::from(&maintenance);
-    let at = maintenance.at;
-    let end = endpoints::ENABLE_HOST.request(&HostParams {
-        namespace: host.namespace.as_str().into(),
-        ip: host.ip.as_str().into(),
-    });
-    let begin = MaintenanceOperation::Begin(Box::new(maintenance));
-    let change = Change {
-        proposals: vec![Proposal::Maintenance(begin)],
-        host_instances: api.drains().instances_on(&host)?,
-        undo: is_new.then(|| end.into()),
-        ..Change::default()
-    };
-
+    let extent = Extent::of(&request.namespace);
+    let ip = request.ip;
     Ok(Prepared::new(change, move |proposals| async move {
         propose_all(context, proposals).await?;
         let report = api
             .drains()
-            .wait_for_host(&host, at, wait, context.writer())
+            .wait_for_host(&begun, wait, context.writer())
             .await?;
         Ok(DrainResponse {
-            maintenance: Some(described),
-            ..describe(context, report, &host.ip, None).await?
+            maintenance: described,
+            ..describe(context, report, &ip, None, extent).await?
         })
     }))
 }

@@ -629,6 +629,51 @@ pub(crate) async fn address(context: &Context, request: &DrainAllRequest) -> Api
     Err(address_not_found(context, &host, Some(*port)).unconfirmed_by(&silent))
 }
 
+/// The namespaces in which the sender may read an instance with this IP address, and with `port` if
+/// it is given. Without a port, also those in which the host is in maintenance. Fails if there is
+/// none, unless an instance has just left that port. The caller must check the permission for what
+/// it changes.
+pub(crate) async fn namespaces_at(
+    context: &Context,
+    ip: &str,
+    port: Option<u16>,
+) -> ApiResult<BTreeSet<CompactString>> {
+    let principal = context.defer_authorization();
+    let all_services = AllServices(None);
+    if !principal.may_some(Action::Write, ResourceKind::Services, None) {
+        context.authorize(&all_services)?;
+    }
+    context.audit(&all_services);
+    check_ip(ip)?;
+
+    context.api.group.catch_up().await?;
+    let drains = context.api.drains();
+    let services = drains.readable_services_at(&principal, ip, port)?;
+    let mut namespaces: BTreeSet<_> = services
+        .iter()
+        .map(|service| service.key.namespace.clone())
+        .collect();
+    if port.is_none() {
+        namespaces.extend(drains.namespaces_in_maintenance(&principal, ip)?);
+    }
+    if !namespaces.is_empty() {
+        return Ok(namespaces);
+    }
+
+    let host = HostKey::new("*", ip);
+    match port {
+        Some(port)
+            if context
+                .api
+                .has_ended_at(&principal, &host, port, JUST_LEFT)
+                .await? =>
+        {
+            Ok(namespaces)
+        }
+        _ => Err(address_not_found(context, &host, port)),
+    }
+}
+
 /// A host in a namespace that exists, or in which the host is in maintenance. The host need not
 /// have instances.
 pub(crate) async fn host(context: &Context, id: &str, ip: &str) -> ApiResult<Authorized<HostKey>> {

@@ -58,6 +58,8 @@ pub enum DrainScope {
     /// All services of a namespace that have the address. The sender must be allowed to change each
     /// of them.
     Namespace(CompactString, Box<Principal>),
+    /// Likewise, in all namespaces in which the sender may read such a service.
+    AllNamespaces(Box<Principal>),
 }
 
 /// The instances to drain. There may be one with this IP and port in each cluster of a service.
@@ -297,31 +299,28 @@ impl<'a> Drains<'a> {
         }
     }
 
-    /// Waits like [`Drains::drain`] for the instances of a host, whose maintenance was committed
-    /// with the time `at`. Later instances are never in a list, so they need no wait.
+    /// Waits like [`Drains::drain`] for the instances of a host in some namespaces, each with the
+    /// time of its committed maintenance. Later instances are never in a list, so they need no wait.
     pub async fn wait_for_host(
         self,
-        host: &Authorized<HostKey>,
-        at: HybridTime,
+        hosts: &[(Authorized<HostKey>, HybridTime)],
         wait: DrainWait,
         writer: &Writer,
     ) -> Result<DrainReport, OpsError> {
         let start = Instant::now();
 
         let mut drains = Vec::new();
-        for (service, address) in self.instances_on(host)? {
-            // The proof for the host covers all services of its namespace.
-            let service = self
-                .ops
-                .authorizer
-                .node()
-                .authorize(OperationId::DrainHost, service)?;
-            drains.push(ActiveDrain {
-                service,
-                address,
-                at,
-                is_maintenance: true,
-            });
+        for (host, at) in hosts {
+            for (service, address) in self.instances_on(host)? {
+                // The proof for the host covers all services of its namespace.
+                let node = self.ops.authorizer.node();
+                drains.push(ActiveDrain {
+                    service: node.authorize(OperationId::DrainHost, service)?,
+                    address,
+                    at: *at,
+                    is_maintenance: true,
+                });
+            }
         }
 
         let report = self
@@ -349,14 +348,20 @@ impl<'a> Drains<'a> {
         self,
         target: &DrainTarget,
     ) -> Result<Vec<Authorized<ServiceKey>>, OpsError> {
-        let (namespace, principal) = match &target.scope {
+        let (ip, port) = (&target.ip, Some(target.port));
+        let (hosted, principal) = match &target.scope {
             DrainScope::Service(service) => return Ok(vec![service.clone()]),
-            DrainScope::Namespace(namespace, principal) => (namespace, principal),
+            DrainScope::Namespace(namespace, principal) => (
+                self.services_in(&HostKey::new(namespace, ip), port)?,
+                principal,
+            ),
+            DrainScope::AllNamespaces(principal) => {
+                (self.readable_services_at(principal, ip, port)?, principal)
+            }
         };
 
-        let host = HostKey::new(namespace, &target.ip);
         let mut services = Vec::new();
-        for service in self.services_in(&host, Some(target.port))? {
+        for service in hosted {
             let key = ServiceKey::clone(&service.key);
             services.push(principal.authorize(OperationId::DrainAllInstances, key)?);
         }

@@ -376,7 +376,7 @@ impl Ops {
         }
 
         let filter = EventFilter {
-            namespace: Some(host.namespace.to_string()),
+            namespace: (host.namespace != "*").then(|| host.namespace.to_string()),
             service: None,
             ip: Some(host.ip.to_string()),
             port: Some(port),

@@ -3,8 +3,9 @@
 
 use std::sync::Arc;
 
+use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
-use roster_engine::{node::NodeError, registry::HostedService};
+use roster_engine::{acl::OperationId, node::NodeError, registry::HostedService};
 use roster_model::{Address, HostKey, Maintenance, Millis, Requester, ServiceKey};
 
 use crate::drain::{Drains, drain_time};
@@ -66,6 +67,46 @@ impl Drains<'_> {
         Ok(services)
     }
 
+    /// The services of all namespaces that have instances with this IP address, and with `port` if it
+    /// is given. Those that the principal may not read are left out.
+    pub fn readable_services_at(
+        self,
+        principal: &Principal,
+        ip: &str,
+        port: Option<u16>,
+    ) -> Result<Vec<HostedService>, NodeError> {
+        let mut services = self.ops.unfiltered_views()?.services_on(ip, port);
+        services.retain(|service| principal.may_read(&service.key));
+        Ok(services)
+    }
+
+    /// The namespaces in which a host is in maintenance, as far as the principal may change that.
+    pub fn namespaces_in_maintenance(
+        self,
+        principal: &Principal,
+        ip: &str,
+    ) -> Result<Vec<CompactString>, NodeError> {
+        let mut namespaces = Vec::new();
+        for maintenance in self.ops.unfiltered_views()?.all_maintenance() {
+            let host = &maintenance.host;
+            if host.ip == ip
+                && principal
+                    .filter(OperationId::DrainHost, host.clone())
+                    .is_some()
+            {
+                namespaces.push(host.namespace.clone());
+            }
+        }
+        Ok(namespaces)
+    }
+
+    /// Whether callers in any namespace, readable or not, still get an instance with this IP address,
+    /// and with `port` if it is given.
+    pub fn is_in_use(self, ip: &str, port: Option<u16>) -> Result<bool, NodeError> {
+        let services = self.ops.unfiltered_views()?.services_on(ip, port);
+        Ok(services.iter().any(has_enabled_instance))
+    }
+
     /// The services of all namespaces whose callers still get an instance with this IP address, and
     /// with `port` if it is given. Those that the principal may not read are left out.
     pub fn services_in_use(
@@ -74,17 +115,16 @@ impl Drains<'_> {
         ip: &str,
         port: Option<u16>,
     ) -> Result<Vec<Arc<ServiceKey>>, NodeError> {
-        let mut in_use = Vec::new();
-        for service in self.ops.unfiltered_views()?.services_on(ip, port) {
-            let is_enabled = service
-                .addresses
-                .iter()
-                .filter_map(|address| service.view.instance(address))
-                .any(|(_, instance)| instance.enabled);
-            if is_enabled && principal.may_read(&service.key) {
-                in_use.push(service.key);
-            }
-        }
-        Ok(in_use)
+        let services = self.readable_services_at(principal, ip, port)?;
+        let in_use = services.into_iter().filter(has_enabled_instance);
+        Ok(in_use.map(|service| service.key).collect())
     }
+}
+
+fn has_enabled_instance(service: &HostedService) -> bool {
+    service
+        .addresses
+        .iter()
+        .filter_map(|address| service.view.instance(address))
+        .any(|(_, instance)| instance.enabled)
 }

@@ -10,7 +10,8 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct HostDrainRequest {
-    /// The namespace. The instances of the host in other namespaces stay. Default: `public`.
+    /// The namespace, or `*` for each in which the host has instances or is in maintenance. Without
+    /// it, the drain covers `public`, and does not succeed if the host also serves another one.
     #[serde(default)]
     #[schemars(example = &"public")]
     pub namespace: CompactString,

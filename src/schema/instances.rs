@@ -346,7 +346,8 @@ pub struct DrainRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainAllRequest {
-    /// The namespace of the services. Default: `public`.
+    /// The namespace of the services, or `*` for all. Without it, the drain covers `public`, and does
+    /// not succeed if the address also serves another namespace.
     #[serde(default)]
     #[schemars(example = &"public")]
     pub namespace: CompactString,
@@ -374,8 +375,13 @@ pub struct DrainAllRequest {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct DrainResponse {
-    /// Whether no client of this cluster uses the drained instances any more. False after an undo.
+    /// Whether it is safe to stop the instances: no client of this cluster uses them any more. False
+    /// after an undo.
     pub drained: bool,
+    /// Whether `drained` is false only because the address still receives traffic in a namespace
+    /// that the drain does not cover. Always false if the request names a namespace or a service.
+    #[serde(default)]
+    pub in_use_elsewhere: bool,
     /// The number of instances at this address. 0 if the instance had just left.
     pub instance_count: usize,
     /// The services of the drained instances. Empty after an undo.
@@ -385,7 +391,7 @@ pub struct DrainResponse {
     /// this address, or on this host. Those that the user may not read are left out.
     #[serde(default)]
     pub other_services: Vec<ServiceName>,
-    /// For a host: its maintenance.
+    /// For a host: its maintenance, in the first of its namespaces.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub maintenance: Option<HostMaintenance>,
     /// Who may still use the instance. It is missing after an undo.

@@ -90,7 +90,106 @@ async fn fill(caller: &Caller<'_>) {
 }
 
 fn drain_of_host() -> Value {
-    json!({"ip": HOST, "reason": "new kernel", "graceMillis": 0})
+    json!({"namespace": "public", "ip": HOST, "reason": "new kernel", "graceMillis": 0})
+}
+
+/// Whether the command has succeeded, and what it has printed.
+async fn run(node: &EmbeddedNode, words: &str) -> (bool, String) {
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_roster"));
+    command
+        .args(words.split(' '))
+        .args(["--server", &node.address]);
+    let output = command.output().await.expect("starts");
+    let printed = [output.stdout, output.stderr].concat();
+    (
+        output.status.success(),
+        String::from_utf8_lossy(&printed).into_owned(),
+    )
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_succeeds_only_if_the_address_serves_no_other_namespace() {
+    let node = EmbeddedNode::start().await;
+    let caller = Caller::new(&node, "");
+    fill(&caller).await;
+    let counts = async || {
+        [
+            caller.count("public", "cart").await,
+            caller.count("dev", "cart").await,
+        ]
+    };
+
+    for (drain, undo) in [
+        (
+            "instance drain 10.0.0.1:80",
+            "instance drain 10.0.0.1:80 --undo",
+        ),
+        (
+            "host drain 10.0.0.1 --reason kernel",
+            "host enable 10.0.0.1",
+        ),
+    ] {
+        let (is_safe, printed) = run(&node, drain).await;
+        assert!(!is_safe, "{printed}");
+        assert!(
+            printed.contains("namespaces: dev. Add --all-namespaces"),
+            "{printed}"
+        );
+        assert_eq!(counts().await, [0, 1], "the scope stays");
+
+        for (scope, expected) in [("-n public", [0, 1]), ("--all-namespaces", [0, 0])] {
+            let (is_safe, printed) = run(&node, &format!("{drain} {scope}")).await;
+            assert!(is_safe, "{printed}");
+            assert_eq!(counts().await, expected, "{drain} {scope}");
+        }
+        assert!(
+            run(&node, drain).await.0,
+            "the other namespace is drained too"
+        );
+
+        let (is_undone, printed) = run(&node, &format!("{undo} --all-namespaces")).await;
+        assert!(is_undone, "{printed}");
+        assert_eq!(counts().await, [1, 1]);
+    }
+
+    // The maintenance of a host that is down can be extended, and an instance may just have left.
+    let drain = "host drain 10.0.0.1 --reason kernel --all-namespaces";
+    assert!(run(&node, drain).await.0);
+    assert!(
+        run(&node, "instance deregister cart 10.0.0.1:80 -n dev")
+            .await
+            .0
+    );
+    let (_, printed) = run(&node, drain).await;
+    assert!(
+        printed.contains("in dev, public is in maintenance"),
+        "{printed}"
+    );
+    assert!(run(&node, "instance deregister admin 10.0.0.1:81").await.0);
+    let (is_safe, printed) = run(&node, "instance drain 10.0.0.1:81 --all-namespaces").await;
+    assert!(is_safe, "{printed}");
+
+    let (is_safe, printed) = run(&node, "instance drain 10.0.0.2:80 --all-namespaces").await;
+    assert!(!is_safe, "a mistyped address: {printed}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_namespace_that_the_user_may_not_read_fails_a_drain_without_being_named() {
+    let node = EmbeddedNode::start_with(auth_on).await;
+    let admin = log_in(&node, "nacos", ADMIN).await;
+    fill(&Caller::new(&node, &admin)).await;
+    let token = user(&node, &admin, "ann", "public:*:naming/*", "rw").await;
+    let ann = Caller::new(&node, &token);
+
+    for namespace in ["", "*"] {
+        let body = json!({"namespace": namespace, "ip": HOST, "port": 80, "graceMillis": 0});
+        let result = ann.post(DRAIN_ALL, &body).await;
+        assert_eq!(result["drained"], false, "{result}");
+        assert_eq!(result["inUseElsewhere"], true, "{result}");
+        assert!(!result.to_string().contains("dev"), "{result}");
+    }
+    node.stop().await;
 }
 
 #[tokio::test]
@@ -110,7 +209,7 @@ async fn a_drain_of_one_service_names_the_others_and_a_drain_of_all_takes_them()
         json!(["cart", "cart"])
     );
 
-    let mut all = json!({"ip": HOST, "port": 80, "graceMillis": 0});
+    let mut all = json!({"namespace": "public", "ip": HOST, "port": 80, "graceMillis": 0});
     let result = caller.post(DRAIN_ALL, &all).await;
     assert_eq!(result["drained"], true, "{result}");
     assert_eq!(
