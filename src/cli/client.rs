@@ -145,9 +145,12 @@ fn undecodable(server: &NodeAddress, error: serde_json::Error) -> anyhow::Error 
 /// Builds the error for a failed response.
 fn rejection_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
     if let Ok(rejection) = serde_json::from_slice::<ErrorResponse>(body) {
-        // In the bodies of the Nacos API and of proxies, `code` is not the status.
+        // In the bodies of the Nacos API and of proxies, `code` is not the status. Nacos has a
+        // generic `message`, and the cause in `data`.
+        let nacos = serde_json::from_slice::<serde_json::Value>(body).unwrap_or_default();
         return rejected(ErrorResponse {
             code: status.as_u16(),
+            message: nacos["data"].as_str().map_or(rejection.message, Into::into),
             ..rejection
         });
     }

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, net::SocketAddr, process::ExitCode, time::Durat
 
 use anyhow::{anyhow, ensure};
 use clap::Args;
-use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, HostPort, shell_quote};
+use roster_model::{DEFAULT_GROUP, DEFAULT_NAMESPACE, HostPort, SuggestedCommand};
 use roster_process::terminal::say;
 use roster_schema::{
     DrainAllRequest, DrainProgress, DrainRequest, DrainResponse, Endpoint, EndpointInput,
@@ -126,12 +126,12 @@ async fn drain_one_service(args: &DrainArgs, address: &HostPort) -> anyhow::Resu
     };
     if !result.other_services.is_empty() {
         let mut others = result.other_services.iter();
-        let scope = if others.all(|service| service.namespace == namespace) {
-            format!("-n {}", shell_quote(namespace))
+        let command = if others.all(|service| service.namespace == namespace) {
+            SuggestedCommand::new("instance drain").option("-n", namespace)
         } else {
-            "--all-namespaces".to_owned()
+            SuggestedCommand::new("instance drain --all-namespaces")
         };
-        let command = format!("roster instance drain {address} {scope}");
+        let command = command.argument(address);
         text = format!("{text}\nbefore you stop the application, run: {command}");
     }
     args.report(&result, was_drained, &text)

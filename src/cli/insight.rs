@@ -2,7 +2,7 @@
 
 use std::process::ExitCode;
 
-use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE, shell_quote};
+use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE, SuggestedCommand};
 use roster_process::terminal::say;
 use roster_schema::{
     AffectedService, ConfigRollback, DependencyEntry, ListenedConfig, LossParams, ServiceName,
@@ -39,24 +39,24 @@ fn dependency_name(entry: &DependencyEntry) -> String {
 /// The command that takes back a change of a config, if there is one.
 fn rollback_command(change: &SuspectedChange) -> Option<String> {
     let config = &change.config;
-    let name = shell_quote(&config.data_id);
-    let mut action = match change.rollback.as_ref()? {
-        ConfigRollback::Restore { revision } => format!("restore {name} --revision {revision}"),
-        ConfigRollback::Remove { .. } if change.gray.is_empty() => format!("remove {name}"),
-        ConfigRollback::Remove { .. } => format!("gray stop {name}"),
+    let command = match change.rollback.as_ref()? {
+        ConfigRollback::Restore { revision } => {
+            SuggestedCommand::new("config restore").option("--revision", revision)
+        }
+        ConfigRollback::Remove { .. } if change.gray.is_empty() => {
+            SuggestedCommand::new("config remove")
+        }
+        ConfigRollback::Remove { .. } => SuggestedCommand::new("config gray stop"),
     };
-    if let Some(tag) = change.gray.strip_prefix(Audience::TAG_PREFIX) {
-        action += &format!(" --gray-tag {}", shell_quote(tag));
-    }
-    if config.group != DEFAULT_GROUP {
-        action += &format!(" --group {}", shell_quote(&config.group));
-    }
+    let tag = change.gray.strip_prefix(Audience::TAG_PREFIX);
 
     // Even the default namespace is named, because the environment may choose another one.
-    Some(format!(
-        "roster config {action} -n {}",
-        shell_quote(&config.namespace)
-    ))
+    let command = command
+        .argument(&config.data_id)
+        .option_unless("--gray-tag", tag.unwrap_or_default(), "")
+        .option_unless("--group", &config.group, DEFAULT_GROUP)
+        .option("-n", &config.namespace);
+    Some(command.to_string())
 }
 
 /// Runs `roster service losses`: prints each incident, with the services that lost instances and

@@ -9,7 +9,7 @@ use std::{
 use anyhow::{bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
-use roster_model::{CommittedKey, CommittedValue, limits::BATCH_TIMEOUT};
+use roster_model::{CommittedKey, CommittedValue, SuggestedCommand, limits::BATCH_TIMEOUT};
 use roster_ops::{names::nearest, restore::restore_stage};
 use roster_schema::{
     EndpointRequest, NoInput, RestoreAction, RestoreNamespaceRequest, RestoredValue, ValueKind,
@@ -131,10 +131,12 @@ impl RestoreNamespaceArgs {
             hints.push(revert_hint(&self.namespace, changeset_id));
         }
         if !others.is_empty() {
+            let audit = SuggestedCommand::new("audit")
+                .option("--operation", "restoreNamespace")
+                .option("-n", &self.namespace);
             hints.push(format!(
                 "only configs can be reverted; the audit trail has the previous state of the other \
-                 values: roster audit --operation restoreNamespace -n {}",
-                self.namespace
+                 values: {audit}"
             ));
         }
         hints

@@ -131,7 +131,7 @@ pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override,
     Selector, ServiceMetadata,
 };
-pub use shell::shell_quote;
+pub use shell::{SuggestedCommand, shell_quote};
 pub use steady::{SteadyClock, SteadyTime};
 pub use storage::{StorageError, StorageLimits, StorageScope};
 pub use suffrage::Suffrage;

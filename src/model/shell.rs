@@ -1,13 +1,98 @@
 //! Commands that people can paste into a shell.
 
+use std::fmt::{self, Display};
+
 /// Puts a word into single quotes, unless all its characters are harmless in a shell.
 pub fn shell_quote(word: &str) -> String {
     let is_harmless = word
         .chars()
         .all(|c| c.is_alphanumeric() || "-_.:@/[]".contains(c));
-    if is_harmless {
+    if is_harmless && !word.is_empty() {
         word.to_owned()
     } else {
         format!("'{}'", word.replace('\'', r"'\''"))
+    }
+}
+
+/// A `roster` command that a message suggests. Users choose the names in it, so neither the shell nor
+/// the command may take one of them for anything but a value.
+#[derive(Clone, Debug)]
+pub struct SuggestedCommand {
+    name: &'static str,
+    arguments: Vec<String>,
+    options: Vec<String>,
+    /// Whether an argument would be taken for an option, unless it comes after `--`.
+    needs_separator: bool,
+}
+
+impl SuggestedCommand {
+    /// The command with these words after `roster`, such as `config revert`.
+    pub fn new(name: &'static str) -> Self {
+        Self {
+            name,
+            arguments: Vec::new(),
+            options: Vec::new(),
+            needs_separator: false,
+        }
+    }
+
+    /// Adds a positional argument.
+    #[must_use]
+    pub fn argument(mut self, value: impl Display) -> Self {
+        let value = value.to_string();
+        self.needs_separator |= value.starts_with('-');
+        self.arguments.push(shell_quote(&value));
+        self
+    }
+
+    /// Adds an option with a value. `name` has its dashes.
+    #[must_use]
+    pub fn option(mut self, name: &'static str, value: impl Display) -> Self {
+        let value = value.to_string();
+        let separator = if value.starts_with('-') { '=' } else { ' ' };
+        let value = shell_quote(&value);
+        self.options.push(format!("{name}{separator}{value}"));
+        self
+    }
+
+    /// Like [`Self::option`], but adds nothing if the value is the option's `default`.
+    #[must_use]
+    pub fn option_unless(self, name: &'static str, value: &str, default: &str) -> Self {
+        if value == default {
+            return self;
+        }
+        self.option(name, value)
+    }
+}
+
+impl Display for SuggestedCommand {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let words = if self.needs_separator {
+            [&self.options[..], &["--".to_owned()], &self.arguments].concat()
+        } else {
+            [&self.arguments[..], &self.options].concat()
+        };
+        write!(out, "roster {}", self.name)?;
+        words.iter().try_for_each(|word| write!(out, " {word}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_is_never_an_option() {
+        let explain = |service, group| {
+            let command = SuggestedCommand::new("explain").argument(service);
+            command.option("--group", group).to_string()
+        };
+
+        assert_eq!(explain("a", "b"), "roster explain a --group b");
+        assert_eq!(explain("a", "-b"), "roster explain a --group=-b");
+        assert_eq!(
+            explain("--server=host:1", "b"),
+            "roster explain --group b -- '--server=host:1'"
+        );
     }
 }

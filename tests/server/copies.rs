@@ -287,3 +287,25 @@ async fn a_restore_by_name_replaces_only_what_is_named() {
     assert_eq!(node.ok("GET", &config("WEB")).await, "new");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_export_has_no_path_that_is_unsafe_to_unpack() {
+    let node = EmbeddedNode::start().await;
+    let dir = tempfile::tempdir().expect("a directory");
+    let run = async |words: &str| roster(&node, dir.path(), words).await;
+    node.ok("POST", &format!("{V1}?group=SHOP&dataId=.env&content=1"))
+        .await;
+
+    for group in [".git", "C:"] {
+        let config = format!("{V1}?group={group}&dataId=config");
+        node.ok("POST", &format!("{config}&content=1")).await;
+        let error = run("config export all.zip").await.expect_err(group);
+        assert!(error.contains(&format!("{group}/config")), "{error}");
+        assert!(!dir.path().join("all.zip").exists());
+
+        let exported = run(&format!("config export {}.zip --group SHOP", group.len())).await;
+        exported.expect("the other group is safe");
+        node.ok("DELETE", &config).await;
+    }
+    node.stop().await;
+}

@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use roster_model::{DEFAULT_NAMESPACE, limits::BATCH_TIMEOUT};
+use roster_model::{DEFAULT_NAMESPACE, SuggestedCommand, limits::BATCH_TIMEOUT};
 use roster_schema::{ConfigReference, RevertRequest, RevertResponse, endpoints};
 
 use super::ChangeOptions;
@@ -35,7 +35,8 @@ pub(crate) fn new_changeset_id() -> anyhow::Result<u64> {
 
 /// Says how to revert the apply or import with this request id or changeset id.
 pub(crate) fn revert_hint(namespace: &str, id: u64) -> String {
-    format!("to revert: roster config revert {id} -n {namespace}")
+    let command = SuggestedCommand::new("config revert").argument(id);
+    format!("to revert: {}", command.option("-n", namespace))
 }
 
 impl RevertArgs {

@@ -203,6 +203,19 @@ fn file_name(key: &ConfigKey) -> String {
     format!("{}/{}", key.group, key.id)
 }
 
+/// The first of these configs whose file could do harm where an export is unpacked. That is a file
+/// in a hidden directory such as `.git` or `.ssh`, on a Windows drive, or outside its group.
+pub fn first_unsafe_path(configs: &[Config]) -> Option<String> {
+    let is_unsafe = |key: &&ConfigKey| {
+        let is_drive =
+            matches!(key.group.as_bytes(), [letter, b':', ..] if letter.is_ascii_alphabetic());
+        let is_invalid = ConfigKey::new("", &key.group, &key.id).is_err();
+        key.group.starts_with('.') || is_drive || is_invalid
+    };
+    let mut keys = configs.iter().map(|config| &config.key);
+    keys.find(is_unsafe).map(file_name)
+}
+
 impl YamlIndexEntry {
     fn new(
         Config {

@@ -1,6 +1,6 @@
 //! The diagnostics of configs that one node runs.
 
-use roster_model::{ConfigKey, FormerConfig, Language, phrase};
+use roster_model::{ConfigKey, FormerConfig, Language, SuggestedCommand, phrase};
 use roster_schema::FindingKind;
 
 use super::findings::{Finding, SOUGHT_PER_KIND};
@@ -38,10 +38,12 @@ fn report_removed_config(language: Language, former: &FormerConfig) -> Finding {
         group,
         id,
     } = config;
-    let revision = former.config.revision;
-    let command = format!(
-        "roster config rollback {id} --group {group} --namespace {namespace} --revision {revision}"
-    );
+    let command = SuggestedCommand::new("config rollback")
+        .argument(id)
+        .option("--group", group)
+        .option("--namespace", namespace)
+        .option("--revision", former.config.revision)
+        .to_string();
     let advice = phrase!(language, "restore-removed-config", command);
     Finding::warning(FindingKind::RemovedConfigInUse, problem, advice)
 }

@@ -15,7 +15,7 @@ use roster_engine::{
 };
 use roster_model::{
     Attributes, DEFAULT_GROUP, DEFAULT_NAMESPACE, Language, Millis, Origin, ProblemKind, RaftPart,
-    Sdk, ServiceKey, StorageScope, limits, phrase, shell_quote,
+    Sdk, ServiceKey, StorageScope, SuggestedCommand, limits, phrase,
 };
 use roster_runtime::{
     MemoryLimit, QuotaKey,
@@ -434,22 +434,16 @@ fn report_unregistered(language: Language, service: &Service, views: &Views) -> 
 }
 
 /// Builds the `roster explain` command line for a service, or for its instance if `address` is not
-/// empty. Clients choose these names, so they are quoted for the shell.
+/// empty.
 fn explain_command(service: &ServiceKey, address: &str) -> String {
-    let mut words = vec!["roster", "explain", &service.name, address];
-    words.retain(|word| !word.is_empty());
-
-    for (option, value, default) in [
-        ("--group", service.group.as_str(), DEFAULT_GROUP),
-        ("--namespace", service.namespace.as_str(), DEFAULT_NAMESPACE),
-    ] {
-        if value != default {
-            words.extend([option, value]);
-        }
+    let mut command = SuggestedCommand::new("explain").argument(&service.name);
+    if !address.is_empty() {
+        command = command.argument(address);
     }
-
-    let quoted: Vec<String> = words.into_iter().map(shell_quote).collect();
-    quoted.join(" ")
+    command
+        .option_unless("--group", &service.group, DEFAULT_GROUP)
+        .option_unless("--namespace", &service.namespace, DEFAULT_NAMESPACE)
+        .to_string()
 }
 
 /// Reports the services whose instances are all unavailable, and the subscribed services that lost

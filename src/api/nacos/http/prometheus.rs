@@ -110,17 +110,21 @@ fn is_label_name(name: &str) -> bool {
     name.starts_with(|c: char| !c.is_ascii_digit()) && name.chars().all(is_label_char)
 }
 
-/// Whether Prometheus removes labels with this name after service discovery.
-fn hides(name: &str) -> bool {
-    name.starts_with("__")
+/// Whether an instance must not set the label with this name. Labels that begin with `__` instruct
+/// Prometheus: `__address__`, for example, would redirect a scrape together with its credentials.
+fn is_reserved(name: &str) -> bool {
+    let is_allowed =
+        matches!(name, "__metrics_path__" | "__scheme__") || name.starts_with("__meta_");
+    name.starts_with("__") && !is_allowed
 }
 
 /// Converts a metadata key to a label name. Invalid characters become `_`. If the result is invalid
-/// or hidden, or the key has letters outside ASCII, the key is escaped instead.
+/// or reserved, or the key has letters outside ASCII, the key is escaped instead.
 fn label_name(key: &str) -> String {
     let name = key.replace(|c| !is_label_char(c), "_");
-    let hidden = hides(&name) && !hides(key);
-    if key.is_ascii() && is_label_name(&name) && !hidden {
+    // Prometheus would drop a label that only the replacement has given the prefix.
+    let is_hidden = name.starts_with("__") && !key.starts_with("__");
+    if key.is_ascii() && is_label_name(&name) && !is_hidden && !is_reserved(&name) {
         name
     } else {
         escaped(key)
@@ -220,7 +224,10 @@ mod tests {
             ("app.kubernetes.io/name", "app_kubernetes_io_name"),
             ("a b:c", "a_b_c"),
             ("__metrics_path__", "__metrics_path__"),
-            ("__a.b", "__a_b"),
+            ("__meta_a.b", "__meta_a_b"),
+            ("__address__", "U______address____"),
+            ("__address.-", "U______address_2e__2d_"),
+            ("__param_target", "U______param__target"),
             ("", "U__"),
             ("1a", "U___31_a"),
             ("1_é2", "U___31____e9_2"),

@@ -223,6 +223,13 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
             ));
         }
 
+        if let Some(path) = archive::first_unsafe_path(&configs) {
+            return Err(NacosError::validation(format!(
+                "the path {path:?} would not be safe to unpack; move that config to another \
+                 group, or export the other groups one by one"
+            )));
+        }
+
         // The zip has about the size of the stored contents, which are compressed too.
         let sizes = configs.iter().map(|config| config.content.compressed_len());
         memory.add(sizes.sum())?;
