@@ -32,6 +32,24 @@ const PART_BYTES: usize = CONFIG_BODY_BYTES / 8 * 7;
 /// A hook that drains an instance has little time.
 const WARNING_TIMEOUT: Duration = Duration::from_secs(10);
 
+pub(super) const CONTENT_OMITTED: &str =
+    "Config content is not shown, because it may have passwords. Add --show-content to see it.";
+
+// Whether a command prints the content of configs that nobody has asked for by name.
+#[derive(Args)]
+pub(super) struct ShowContent {
+    /// Print the diffs of configs even if the output is not a terminal. They may contain passwords.
+    #[arg(long, hide_short_help = true)]
+    show_content: bool,
+}
+
+impl ShowContent {
+    /// Output that is not a terminal often ends up in the log of a pipeline.
+    pub(super) fn is_shown(&self) -> bool {
+        self.show_content || io::stdout().is_terminal()
+    }
+}
+
 // The options of all commands whose changes have a plan.
 #[derive(Args)]
 pub(super) struct PlanArgs {
@@ -44,6 +62,8 @@ pub(super) struct PlanArgs {
     /// Fail without changing anything if there is a warning.
     #[arg(long)]
     fail_on_warnings: bool,
+    #[command(flatten)]
+    content: ShowContent,
 }
 
 impl PlanArgs {
@@ -110,8 +130,11 @@ impl PlanArgs {
             return Ok(Some(requests));
         }
 
-        let plan = fetch_plan(target, &requests).await?;
+        let mut plan = fetch_plan(target, &requests).await?;
         if self.dry_run {
+            if !self.content.is_shown() && remove_content(&mut plan) {
+                say(format_args!("{CONTENT_OMITTED}"));
+            }
             report_dry_run(target, &plan)?;
         } else {
             check_steps(&plan)?;
@@ -237,6 +260,17 @@ fn check_steps(plan: &ChangePlan) -> anyhow::Result<()> {
     }
 }
 
+/// Removes the diffs from a plan. Returns whether it had any.
+fn remove_content(plan: &mut ChangePlan) -> bool {
+    let mut had_content = false;
+    for change in plan.steps.iter_mut().flat_map(|step| &mut step.changes) {
+        let has_diff = !std::mem::take(&mut change.diff).hunks.is_empty();
+        change.diff_omitted |= has_diff;
+        had_content |= has_diff;
+    }
+    had_content
+}
+
 /// Prints a plan. Fails if the real command would.
 fn report_dry_run(target: &ApiArgs, plan: &ChangePlan) -> anyhow::Result<()> {
     // The error below says all about a single rejected step.
@@ -354,7 +388,7 @@ fn describe_change(change: &PlannedChange, is_single: bool, lines: &mut Vec<Stri
         lines.push(printable(&format!("  {}: {before} -> {after}", field.name)));
     }
     if change.diff_omitted {
-        lines.push("  The diff is omitted, because the plan is too large.".into());
+        lines.push("  The content changes. The diff is omitted.".into());
     } else if !change.diff.hunks.is_empty() {
         lines.push(format_diff(&change.diff));
     }

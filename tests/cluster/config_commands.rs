@@ -246,7 +246,7 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     .await;
     write("b.json", "1");
     run(
-        "diff repo",
+        "diff repo --show-content",
         false,
         &["create SHOP/a.txt\n@@ -0,0 +1,1 @@\n  1 + a"],
     )
@@ -279,7 +279,7 @@ async fn applies_a_directory(node: &Node, dir: &Path) {
     )
     .await;
     run(
-        "diff repo",
+        "diff repo --show-content",
         false,
         &[
             "change SHOP/b.json\n  conflict",

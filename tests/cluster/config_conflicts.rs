@@ -176,7 +176,8 @@ async fn a_pipeline_does_not_undo_a_rollback() {
 
     // An unrelated commit is applied, and leaves the rollback alone.
     let drift = "drift in g/orders.yaml, which is left alone: 127.0.0.1 changed it";
-    shop.run("config diff repo", 1, &[drift, "+ pool: 0"]).await;
+    shop.run("config diff repo --show-content", 1, &[drift, "+ pool: 0"])
+        .await;
     shop.commit("billing.yaml", "currency: USD");
     let applied = [drift, "outage", "changed g/billing.yaml"];
     shop.run("config apply repo --fail-on-warnings", 0, &applied)
@@ -957,22 +958,72 @@ async fn the_removal_of_a_config_in_use_is_named_before_and_afterwards() {
 }
 
 #[tokio::test]
-async fn the_documented_pipeline_prints_no_content() {
+async fn without_a_terminal_content_is_printed_only_on_request() {
     let shop = Shop::open().await;
-    shop.commit("db.yaml", "password: old-secret");
+    shop.commit("db.yaml", "password: secret\npool: 1");
     shop.run("config apply repo", 0, &[]).await;
-    shop.commit("db.yaml", "password: new-secret");
-    shop.run("config diff repo", 1, &["old-secret", "new-secret"])
-        .await;
+    shop.commit("db.yaml", "password: secret\npool: 2");
 
     for (words, code) in [
-        ("config diff repo --name-only", 1),
-        ("config diff repo --name-only --json", 1),
-        ("config apply repo --fail-on-warnings --wait", 0),
+        ("config diff repo", 1),
+        ("config diff repo --json", 1),
+        ("config apply repo --dry-run", 0),
+        ("config apply repo --dry-run --json", 0),
+        ("config set db.yaml repo/g/db.yaml -g g --dry-run", 0),
+        ("config delete db.yaml -g g --dry-run", 0),
     ] {
-        let printed = shop.run(words, code, &["db.yaml"]).await;
+        let printed = shop.run(words, code, &["db.yaml", "--show-content"]).await;
         assert!(!printed.contains("secret"), "{printed}");
+        shop.run(&format!("{words} --show-content"), code, &["secret"])
+            .await;
     }
+
+    let printed = shop
+        .run("config apply repo --fail-on-warnings --wait", 0, &[])
+        .await;
+    assert!(!printed.contains("secret"), "{printed}");
+}
+
+#[cfg(unix)]
+#[tokio::test]
+async fn a_link_works_only_within_the_directory() {
+    use std::os::unix::fs::symlink;
+
+    let shop = Shop::open().await;
+    let root = shop.dir.path();
+    for file in ["outside/g/file", "repo/.git/config", "repo/.env"] {
+        fs::create_dir_all(root.join(file).with_file_name("")).expect("created");
+        fs::write(root.join(file), "private").expect("written");
+    }
+
+    for (link, target) in [
+        ("repo/g/linked", "../../outside/g/file"),
+        ("repo/g/linked", "../.git/config"),
+        ("repo/g/linked", "../.env"),
+        ("repo/h", "../outside/g"),
+        ("repo/.namespace", "../outside/g/file"),
+        ("repo/.metadata.yml", "../outside/g/file"),
+    ] {
+        symlink(target, root.join(link)).expect("linked");
+        for (words, code) in [
+            ("config diff repo --show-content", 2),
+            ("config apply repo", 1),
+        ] {
+            let printed = shop.run(words, code, &[&format!("{link} is a link")]).await;
+            assert!(!printed.contains("private"), "{printed}");
+        }
+        fs::remove_file(root.join(link)).expect("removed");
+    }
+
+    // The kubelet mounts a ConfigMap like this.
+    fs::create_dir(shop.file("..2027_01_08")).expect("created");
+    shop.commit("..2027_01_08/mounted", "1");
+    symlink("..2027_01_08", shop.file("..data")).expect("linked");
+    symlink("..data/mounted", shop.file("mounted")).expect("linked");
+    symlink("mounted", shop.file("alias")).expect("linked");
+    shop.run("config apply repo", 0, &[]).await;
+    assert_eq!(shop.content("mounted").await, "1");
+    assert_eq!(shop.content("alias").await, "1");
 }
 
 #[tokio::test]

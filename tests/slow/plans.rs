@@ -372,7 +372,7 @@ async fn a_dry_run_changes_nothing_and_its_plan_can_be_applied() {
 /// Plans and then runs one command after the other. Each comes with a text that its plan shows.
 async fn check_plans(operator: &Operator<'_>, commands: &[(&str, &str)]) {
     for &(words, shown) in commands {
-        let dry_run = format!("{words} --dry-run");
+        let dry_run = format!("{words} --dry-run --show-content");
         let plan = operator.run(&dry_run);
         assert_has(plan.as_ref().expect(words), &[shown]);
         assert_eq!(operator.run(&dry_run), plan, "{dry_run} changes nothing");

@@ -40,6 +40,7 @@ use serde_json::json;
 
 use super::{
     ChangeOptions, NO_QUORUM, format_diff,
+    links::{check_inside, check_no_links},
     listeners::AwaitedConfig,
     read,
     revert::{new_changeset_id, revert_hint},
@@ -540,6 +541,7 @@ impl DirectoryArgs {
     /// Determines the namespace. Fails if the directory and the command name different ones.
     pub(super) fn open(self) -> anyhow::Result<ConfigDirectory> {
         let file = self.dir.join(NAMESPACE_FILE);
+        check_inside(&self.dir, &file)?;
         let declared = read_declared_namespace(&file)?;
         if let (Some(declared), Some(named)) = (&declared, &self.namespace) {
             ensure!(
@@ -571,11 +573,13 @@ impl ConfigDirectory {
                 report_ignored(&group, &dir);
                 continue;
             }
+            check_inside(&self.dir, &dir)?;
             for (id, path) in entries(&dir)? {
                 if id.starts_with('.') {
                     report_ignored(&id, &path);
                     continue;
                 }
+                check_inside(&self.dir, &path)?;
                 let key = ConfigKey::new(&self.namespace, &group, &id)
                     .with_context(|| path.display().to_string())?;
                 contents.configs.insert(key, Some(read(&path)?));
@@ -595,6 +599,7 @@ impl ConfigDirectory {
     /// Empty if the directory has none.
     fn read_index(&self) -> anyhow::Result<BTreeMap<String, ConfigAttributes>> {
         let file = self.dir.join(IndexFormat::Yaml.file_name());
+        check_inside(&self.dir, &file)?;
         let Some(text) = read_optional(&file)? else {
             return Ok(BTreeMap::new());
         };
@@ -606,6 +611,7 @@ impl ConfigDirectory {
         })?;
 
         let file = self.dir.join(ATTRIBUTES_FILE);
+        check_inside(&self.dir, &file)?;
         if let Some(text) = read_optional(&file)? {
             let full = FullAttributes::parse(&text)
                 .with_context(|| format!("{} is invalid", file.display()))?;
@@ -733,10 +739,11 @@ impl ConfigDirectory {
 
         let raft_group = cluster.raft.member.unwrap_or_default().cluster_id;
         let name = format!("{raft_group} {}", self.namespace);
-        Ok(self
-            .dir
-            .join(STATE_DIRECTORY)
-            .join(name.replace(|c: char| !c.is_alphanumeric() && c != '.', "-") + ".json"))
+        let state = self.dir.join(STATE_DIRECTORY);
+        let file =
+            state.join(name.replace(|c: char| !c.is_alphanumeric() && c != '.', "-") + ".json");
+        check_no_links(&[state.join(".gitignore"), state, file.clone()])?;
+        Ok(file)
     }
 
     /// Runs `roster config diff`: prints what `apply` would change and what has drifted, and saves

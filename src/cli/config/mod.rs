@@ -4,6 +4,7 @@
 
 pub(crate) mod archive;
 mod directory;
+mod links;
 mod listeners;
 pub(crate) mod revert;
 mod sql_dump;
@@ -36,7 +37,7 @@ use crate::{
     cluster_health::lacks_quorum,
     failure::{CommandError, is_not_found},
     grammar, joined, moment,
-    plan::PlanArgs,
+    plan::{CONTENT_OMITTED, PlanArgs, ShowContent},
     printable, row, table, warn_if_filtered,
     wrong_names::{AllowSimilar, IgnoreNotFound},
 };
@@ -121,9 +122,11 @@ pub(super) enum ConfigCommand {
     Diff {
         #[command(flatten)]
         directory: directory::DirectoryArgs,
-        /// Only list the names. Use this if configs contain secrets.
-        #[arg(long)]
+        /// Only list the names, even on a terminal.
+        #[arg(long, conflicts_with = "show_content")]
         name_only: bool,
+        #[command(flatten)]
+        content: ShowContent,
     },
     /// Publish the changed files in a directory.
     ///
@@ -486,7 +489,15 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
         ConfigCommand::Diff {
             directory,
             name_only,
-        } => directory.open()?.diff(name_only).await,
+            content,
+        } => {
+            let omits_content = !name_only && !content.is_shown();
+            let code = directory.open()?.diff(name_only || omits_content).await?;
+            if omits_content && code != ExitCode::SUCCESS {
+                roster_process::terminal::say(format_args!("{CONTENT_OMITTED}"));
+            }
+            Ok(code)
+        }
         ConfigCommand::Apply {
             directory,
             checks,
