@@ -216,6 +216,8 @@ impl Group {
         let mut probes = FuturesUnordered::new();
         let mut pause = FIRST_PAUSE;
         let mut next_round = Instant::now();
+        let mut late_answers =
+            pin!(self.record_late_answers(running, vote.leader_id.node_id, address));
 
         while running.metrics().vote == vote {
             tokio::select! {
@@ -233,6 +235,7 @@ impl Group {
                     next_round = Instant::now() + pause;
                     pause = LONGEST_PAUSE.min(pause * 2);
                 }
+                () = &mut late_answers => {}
             }
         }
     }
@@ -272,9 +275,46 @@ impl Group {
         probes
     }
 
+    /// Probes the leader within [`PROBE_TIMEOUT`].
+    async fn probe_leader(&self, running: &RunningRaft, id: u64, address: &str) -> Probe {
+        let answered = timeout(PROBE_TIMEOUT, self.time_read_index(running, id, address)).await;
+        Probe {
+            member: id,
+            result: answered.unwrap_or(ProbeResult::Failed),
+            supports: false,
+        }
+    }
+
+    /// While the probes of the leader time out, keeps one more waiting for as long as it takes. That
+    /// tells a slow leader from a silent one. Never returns.
+    async fn record_late_answers(&self, running: &RunningRaft, id: u64, address: &str) {
+        let has_failed =
+            |inquiry: &Inquiry| inquiry.suspicion.last_of_leader() == Some(ProbeResult::Failed);
+        loop {
+            sleep(LONGEST_PAUSE).await;
+            if !running
+                .monitor
+                .0
+                .lock()
+                .inquiry
+                .as_ref()
+                .is_some_and(has_failed)
+            {
+                continue;
+            }
+
+            let result = self.time_read_index(running, id, address).await;
+            if let ProbeResult::Answered(_) = result
+                && let Some(inquiry) = &mut running.monitor.0.lock().inquiry
+            {
+                inquiry.suspicion.record_late_answer(Instant::now());
+            }
+        }
+    }
+
     /// Asks the leader for a read index. That needs its network, its threads and a quorum, but
     /// writes nothing.
-    async fn probe_leader(&self, running: &RunningRaft, id: u64, address: &str) -> Probe {
+    async fn time_read_index(&self, running: &RunningRaft, id: u64, address: &str) -> ProbeResult {
         let request = proto::ReadIndexRequest {
             target: Some(running.identity.of_member(id)),
             may_relay: false,
@@ -284,18 +324,13 @@ impl Group {
             client.read_index(request).await
         });
 
-        let result = match timeout(PROBE_TIMEOUT, call).await {
-            Ok(Ok(proto::ReadIndexAnswer {
+        match call.await {
+            Ok(proto::ReadIndexAnswer {
                 result: Some(read_index_answer::Result::Index(_)),
                 ..
-            })) => ProbeResult::Answered(began.elapsed()),
-            Ok(Err(status)) if is_refused(&status) => ProbeResult::Refused,
+            }) => ProbeResult::Answered(began.elapsed()),
+            Err(status) if is_refused(&status) => ProbeResult::Refused,
             Ok(_) | Err(_) => ProbeResult::Failed,
-        };
-        Probe {
-            member: id,
-            result,
-            supports: false,
         }
     }
 

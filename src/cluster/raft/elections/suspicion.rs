@@ -11,7 +11,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::raft::integrity::disk_stall::STALLED_AFTER;
+use crate::{peer::HANDSHAKE_TIMEOUT, raft::integrity::disk_stall::STALLED_AFTER};
 
 /// The probes of so much time are judged together. A new leader is spared for as long.
 pub(super) const WINDOW: Duration = Duration::from_secs(3);
@@ -21,6 +21,11 @@ pub(super) const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) const LATE: Duration = Duration::from_millis(500);
 /// A leader is deposed only in favour of voters that are so many times as fast.
 const SPEED_FACTOR: u32 = 4;
+
+/// A leader is silent if it has answered no probe for so long, not even late.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
+/// So many probes must have failed meanwhile. A follower that was suspended has sent fewer.
+const SILENT_PROBES: u32 = 15;
 
 /// How a probe of the leader, or of another voter, has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +77,8 @@ pub(super) struct Suspicion {
     /// The member id of the leader.
     leader: u64,
     began: Instant,
+    /// When the leader last answered, however late, and how many of its probes have failed since.
+    last_answer: (Instant, u32),
     /// The results within [`WINDOW`] by member id, the newest last, each with the time of its end.
     results: BTreeMap<u64, VecDeque<(Instant, ProbeResult)>>,
 }
@@ -81,6 +88,7 @@ impl Suspicion {
         Self {
             leader,
             began: now,
+            last_answer: (now, 0),
             results: BTreeMap::new(),
         }
     }
@@ -90,6 +98,17 @@ impl Suspicion {
         let results = self.results.entry(member).or_default();
         results.retain(|(ended, _)| now - *ended <= WINDOW);
         results.push_back((now, result));
+
+        match result {
+            _ if member != self.leader => {}
+            ProbeResult::Answered(_) => self.record_late_answer(now),
+            ProbeResult::Refused | ProbeResult::Failed => self.last_answer.1 += 1,
+        }
+    }
+
+    /// Records that the leader has answered a probe that had no timeout.
+    pub(super) fn record_late_answer(&mut self, now: Instant) {
+        self.last_answer = (now, 0);
     }
 
     /// The result of the last probe of the leader. `None` before the first one has ended.
@@ -135,7 +154,18 @@ impl Suspicion {
             .partition(|result| result.duration() >= threshold);
 
         let has_watched = now - self.began >= WINDOW;
-        (has_watched && slow.len() > fast.len()).then_some(LeaderFault::Unresponsive)
+        let is_slow = has_watched && slow.len() > fast.len();
+        (is_slow || self.is_silent(now, threshold)).then_some(LeaderFault::Unresponsive)
+    }
+
+    /// Whether the leader's answers take longer than `threshold`, if they come at all. Failed probes
+    /// cannot show that for a threshold above their timeout, which one slow sync can cause.
+    fn is_silent(&self, now: Instant, threshold: Duration) -> bool {
+        let (answered, failed_since) = self.last_answer;
+        // No request waits longer than a handshake may take.
+        threshold < HANDSHAKE_TIMEOUT
+            && failed_since >= SILENT_PROBES
+            && now - answered >= SILENT_AFTER.max(threshold)
     }
 
     fn of(&self, member: u64) -> impl DoubleEndedIterator<Item = ProbeResult> {
@@ -160,12 +190,22 @@ mod tests {
     }
 
     /// The verdict after five probes per second, whose results repeat. `syncs` has the milliseconds
-    /// of the leader's disk, and those of this node's.
+    /// of the leader's disk, and those of this node's. The leader answers every 4 s at least.
     fn verdict(
         seconds: usize,
         leader: &[ProbeResult],
         voter: &[ProbeResult],
         syncs: [u64; 2],
+    ) -> Option<LeaderFault> {
+        verdict_with_late_answers(seconds, leader, voter, syncs, 4)
+    }
+
+    fn verdict_with_late_answers(
+        seconds: usize,
+        leader: &[ProbeResult],
+        voter: &[ProbeResult],
+        syncs: [u64; 2],
+        seconds_per_answer: usize,
     ) -> Option<LeaderFault> {
         let mut now = Instant::now();
         let mut suspicion = Suspicion::new(LEADER, now);
@@ -173,6 +213,9 @@ mod tests {
             now += Duration::from_millis(200);
             suspicion.record(now, LEADER, leader[round % leader.len()]);
             suspicion.record(now, VOTER, voter[round % voter.len()]);
+            if round % (seconds_per_answer * 5) == 0 {
+                suspicion.record_late_answer(now);
+            }
         }
 
         let [leader, own] = syncs.map(Duration::from_millis);
@@ -206,6 +249,35 @@ mod tests {
         );
         assert_eq!(verdict(9, &[Failed], &lossy, [0, 5]), None, "packet loss");
         assert_eq!(verdict(9, &[Failed], &fast, [3_000, 900]), None, "disks");
+    }
+
+    #[test]
+    fn a_silent_leader_is_at_fault_even_if_the_followers_are_slow() {
+        let silent_for = |seconds, voter, own_sync| {
+            verdict_with_late_answers(seconds, &[Failed], &[after(voter)], [0, own_sync], 99)
+        };
+
+        for (voter, own_sync) in [(400, 5), (2, 400)] {
+            assert_eq!(silent_for(4, voter, own_sync), None);
+            assert_eq!(silent_for(6, voter, own_sync), Some(Unresponsive));
+        }
+        assert_eq!(silent_for(7, 2, 2_000), None, "four syncs take longer");
+        assert_eq!(silent_for(9, 2, 2_000), Some(Unresponsive));
+    }
+
+    #[test]
+    fn a_suspension_of_the_follower_is_no_silence_of_the_leader() {
+        let began = Instant::now();
+        let mut suspicion = Suspicion::new(LEADER, began);
+
+        let resumed = began + Duration::from_secs(60);
+        for member in [LEADER, VOTER].repeat(5) {
+            suspicion.record(resumed, member, Failed);
+        }
+        suspicion.record(resumed, VOTER, after(2));
+
+        let fault = suspicion.fault_compared_with(resumed, VOTER, SyncWaits::default());
+        assert_eq!(fault, None);
     }
 
     #[test]
