@@ -81,6 +81,10 @@ pub struct MessageHead {
     pub content_type: Option<String>,
     /// The MD5 of its content.
     pub md5: Option<String>,
+    /// The content itself, as clients get it.
+    pub content: Option<String>,
+    /// Its data key, if clients decrypt it.
+    pub encrypted_data_key: Option<String>,
 }
 
 impl MessageHead {

@@ -1,5 +1,5 @@
-//! Reads and writes configs. It reads no text as a client does, because that gives the old text
-//! after a write.
+//! Reads and writes configs. It reads only encrypted texts as a client does, because that gives the
+//! old text after a write.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -149,6 +149,17 @@ fn convert_config(key: &ConfigKey, detail: &ConfigDetail, changed: ChangedBy) ->
     Config::new(key.clone(), &detail.content, attributes, changed)
 }
 
+/// Whether `config`, which was converted from `detail`, may have the plaintext of an encrypted
+/// config. A Nacos with an encryption plugin decrypts for its admin API.
+fn may_be_decrypted(config: &Config, detail: &ConfigDetail) -> bool {
+    let is_stored_content = detail.md5.as_ref() == Some(&config.md5);
+    config.key.is_cipher() && !is_stored_content
+}
+
+fn is_encrypted(config: &Config) -> bool {
+    config.key.is_cipher() && config.attributes.data_key.is_some()
+}
+
 impl SourceHistoryEntry {
     /// Whether this change concerns a gray release. Always false before Nacos 2.5, whose history
     /// does not say so.
@@ -275,7 +286,7 @@ impl NacosServer {
     }
 
     /// Reads as many of the latest former versions of a config as Roster keeps, the oldest first.
-    /// Skips gray releases and versions that Roster would reject. Empty for r-nacos.
+    /// Skips gray releases, decrypted versions, and those that Roster would reject. Empty for r-nacos.
     pub(super) async fn history(&self, key: &ConfigKey) -> Result<Vec<FormerConfig>, BridgeError> {
         if self.dialect == Dialect::RNacos {
             return Ok(Vec::new());
@@ -318,7 +329,8 @@ impl NacosServer {
                 None => changed_by_migration(end.by.at),
             };
             let config = convert_config(key, &version, created);
-            if config.check().is_ok() && config.content.len() <= limits::CONFIG_BYTES {
+            let is_valid = config.check().is_ok() && config.content.len() <= limits::CONFIG_BYTES;
+            if is_valid && !may_be_decrypted(&config, &version) {
                 history.push(FormerConfig { end, config });
             }
         }
@@ -402,7 +414,39 @@ impl NacosConnection {
             Dialect::Nacos2 | Dialect::Nacos3 => self.server.config_detail(key).await?,
             Dialect::RNacos => self.config_of_r_nacos(key).await?,
         };
-        Ok(detail.map(|detail| convert_config(key, &detail, changed_by(&detail.change, now))))
+        let Some(detail) = detail else {
+            return Ok(None);
+        };
+
+        let config = convert_config(key, &detail, changed_by(&detail.change, now));
+        if !is_encrypted(&config) {
+            return Ok(Some(config));
+        }
+        self.with_ciphertext(config, &detail).await.map(Some)
+    }
+
+    /// Gives an encrypted config the content that clients get. Fails if that is of another version,
+    /// as for a moment after a write, or if this node gets a gray release.
+    async fn with_ciphertext(
+        &self,
+        config: Config,
+        detail: &ConfigDetail,
+    ) -> Result<Config, BridgeError> {
+        let answer = self
+            .call("ConfigQueryRequest", grpc_names(&config.key))
+            .await?;
+        let ciphertext = answer.content.unwrap_or_default();
+        let served = Config::new(config.key, &ciphertext, config.attributes, config.changed);
+
+        let is_same_version = !ciphertext.is_empty()
+            && answer.encrypted_data_key.as_deref() == served.attributes.data_key.as_deref()
+            && detail.md5.as_ref().is_none_or(|md5| *md5 == served.md5);
+        if !is_same_version {
+            let why =
+                "it is encrypted, and Nacos does not serve the ciphertext of its current version";
+            return Err(BridgeError::Invalid(why.into()));
+        }
+        Ok(served)
     }
 
     /// Reads a config from r-nacos: its content and attributes from a search, and its format from a
@@ -458,10 +502,13 @@ impl NacosConnection {
         let Some(audience) = beta_audience(&detail) else {
             return Err(BridgeError::Malformed("the addresses of the beta".into()));
         };
-        Ok(Some(Config {
-            audience,
-            ..convert_config(key, &detail, changed_by(&detail.change, now))
-        }))
+        let beta = convert_config(key, &detail, changed_by(&detail.change, now));
+        if is_encrypted(&beta) && may_be_decrypted(&beta, &detail) {
+            let why =
+                "Nacos shows only the plaintext of its encrypted beta; stop or promote the beta";
+            return Err(BridgeError::Invalid(why.into()));
+        }
+        Ok(Some(Config { audience, ..beta }))
     }
 
     /// The MD5 of the content that Nacos serves to a client with this tag. It queries as a client,

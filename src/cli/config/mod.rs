@@ -22,7 +22,7 @@ use compact_str::CompactString;
 use listeners::{AwaitedConfig, WaitOption};
 use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
 use roster_ops::configs::compare::compare;
-use roster_process::terminal::warn;
+use roster_process::terminal::{say, warn};
 use roster_schema::{
     ChangeAuthor, ConfigContentParams, ConfigDocument, ConfigListParams, ConfigParams,
     ConfigReference, ConfigVersion, ConfigVersionList, ContentDiff, ErrorCode, NoInput,
@@ -494,7 +494,7 @@ pub(super) async fn run(command: ConfigCommand) -> anyhow::Result<ExitCode> {
             let omits_content = !name_only && !content.is_shown();
             let code = directory.open()?.diff(name_only || omits_content).await?;
             if omits_content && code != ExitCode::SUCCESS {
-                roster_process::terminal::say(format_args!("{CONTENT_OMITTED}"));
+                say(format_args!("{CONTENT_OMITTED}"));
             }
             Ok(code)
         }

@@ -318,6 +318,78 @@ async fn a_login_that_fails_after_a_restart_is_repeated_soon() {
     .await;
 }
 
+#[tokio::test]
+async fn no_user_is_copied_whose_password_everybody_knows() {
+    with_both_versions(
+        &[],
+        async |Sides {
+                   nacos, node, cli, ..
+               }| {
+            let names = ["LDAP_alice", "legacy"];
+            nacos.change(|state| {
+                state.accounts[0].extend(names.map(|name| user(name, "nacos")));
+                state.accounts[1]
+                    .extend(names.map(|name| json!({"role": "dev", "username": name})));
+            });
+
+            let named = ["LDAP_alice is not copied", "legacy is not copied"];
+            cli.ok("migrate check URL", &named).await;
+            cli.ok("migrate start URL", &named).await;
+            for list in ["user", "role"] {
+                let target = format!("/nacos/v3/auth/{list}/list?pageNo=1&pageSize=9");
+                let copied = node.ok("GET", &target).await;
+                assert!(names.iter().all(|name| !copied.contains(name)), "{copied}");
+            }
+
+            // Only the user with a password of its own can be repaired, and so blocks the end.
+            cli.ok("migrate switch-config", &[]).await;
+            cli.rejected("migrate finish", "legacy is not copied").await;
+            nacos.change(|state| {
+                *state.accounts[0].last_mut().expect("a user") = user("legacy", "changed")
+            });
+            cli.until("migrate finish", "finished").await;
+        },
+    )
+    .await;
+}
+
+#[tokio::test]
+async fn an_encrypted_config_is_copied_as_ciphertext() {
+    with_both_versions(
+        &[],
+        async |Sides {
+                   nacos, node, cli, ..
+               }| {
+            nacos.change(|state| {
+                for (sealed, key) in [("sealed-1", "key-1"), ("sealed-2", "key-2")] {
+                    state
+                        .plaintexts
+                        .insert(sealed.into(), "password: plain".into());
+                    state.publish("cipher-aes-db", sealed, &json!({"encryptedDataKey": key}));
+                }
+                state.refresh();
+            });
+
+            cli.ok("migrate start URL", &["blockers: 0"]).await;
+
+            let shown = node
+                .get("/nacos/v1/cs/configs?show=all&group=DEFAULT_GROUP&dataId=cipher-aes-db")
+                .await;
+            assert_eq!(shown["content"], "sealed-2");
+            assert_eq!(shown["encryptedDataKey"], "key-2");
+            let history = node
+                .get("/roster/v1/configs/history?dataId=cipher-aes-db")
+                .await;
+            assert_eq!(
+                history["versions"].as_array().map(Vec::len),
+                Some(1),
+                "{history}"
+            );
+        },
+    )
+    .await;
+}
+
 /// How Nacos 2.0.4 calls itself. It does not list its clients over HTTP.
 const NACOS_2_0: &str = "2.1.0-SNAPSHOT";
 const CHINESE_SERVICE: &str = "shop.dev/SHOP/订单服务";

@@ -10,18 +10,40 @@ use crate::{
     nacos::accounts::is_factory_password,
 };
 
+/// Nacos stores a user with this prefix for each person who has logged in through LDAP.
+const LDAP_PREFIX: &str = "LDAP_";
+
 impl MigrationSession<'_> {
-    /// Whether `user` is the preset admin of Nacos with its publicly known password, and so must
-    /// not be copied. The result is cached, because bcrypt is slow.
-    async fn has_factory_password(&self, user: &User) -> bool {
-        if user.name != FIRST_ADMIN {
-            return false;
+    /// Why `user` must not be copied, if anybody could log in with its publicly known password.
+    async fn reject_public_password(&self, user: &User) -> Option<Difference> {
+        let name = &user.name;
+        if name.starts_with(LDAP_PREFIX) {
+            return Some(Difference::note(format!(
+                "user {name} is not copied, because it logs in through LDAP; use single sign-on"
+            )));
         }
-        if self.admin_hash.lock().0 != user.password {
-            let is_factory = is_factory_password(user.password.clone()).await;
-            *self.admin_hash.lock() = (user.password.clone(), is_factory);
+
+        // The result is cached, because bcrypt is slow.
+        let cached = self.factory_hashes.lock().get(&user.password).copied();
+        let is_factory = match cached {
+            Some(is_factory) => is_factory,
+            None => is_factory_password(user.password.clone()).await,
+        };
+        self.factory_hashes
+            .lock()
+            .insert(user.password.clone(), is_factory);
+        if !is_factory {
+            return None;
         }
-        self.admin_hash.lock().1
+
+        let problem = format!("user {name} is not copied, because it has the factory password");
+        Some(if name == FIRST_ADMIN {
+            Difference::note(format!(
+                "{problem}; set ROSTER_ADMIN_PASSWORD, or change it in Nacos"
+            ))
+        } else {
+            BlockerKind::Accounts.because(format_args!("{problem}; change it in Nacos"))
+        })
     }
 
     /// Copies users, roles and permissions, and returns what was left out. Roles are copied only
@@ -30,18 +52,29 @@ impl MigrationSession<'_> {
         let mut users = Vec::new();
         let mut grants = Vec::new();
         let mut differences = Vec::new();
+        let mut hashes = BTreeSet::new();
+        let mut skipped = BTreeSet::new();
         for entry in self.nacos.server.accounts().await? {
             match entry {
-                Ok(CommittedValue::User(user)) if self.has_factory_password(&user).await => {
-                    let advice = "is not copied, because it has the factory password; set \
-                                  ROSTER_ADMIN_PASSWORD, or change it in Nacos";
-                    differences.push(Difference::note(format!("user {} {advice}", user.name)));
+                Ok(CommittedValue::User(user)) => {
+                    hashes.insert(user.password.clone());
+                    if let Some(rejection) = self.reject_public_password(&user).await {
+                        differences.push(rejection);
+                        skipped.insert(user.name);
+                    } else {
+                        users.push(CommittedValue::User(user));
+                    }
                 }
-                Ok(user @ CommittedValue::User(_)) => users.push(user),
+                // The users come first. An earlier release may have copied a skipped one.
+                Ok(CommittedValue::RoleMember(member)) if skipped.contains(&member.user) => {}
                 Ok(role_or_permission) => grants.push(role_or_permission),
                 Err(fault) => differences.push(BlockerKind::Accounts.because(fault)),
             }
         }
+
+        self.factory_hashes
+            .lock()
+            .retain(|hash, _| hashes.contains(hash));
 
         // `copy_all` looks for outdated copies, starting at the lowest possible key of their kind.
         let lowest_user_key = CommittedKey::User("".into());

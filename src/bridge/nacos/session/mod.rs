@@ -67,8 +67,8 @@ pub(super) struct MigrationSession<'a> {
     intact: Mutex<Vec<IntactVerdict>>,
     /// The gray releases of each config. Its history is read again only after a notice.
     gray_names: Mutex<BTreeMap<ConfigKey, Vec<CompactString>>>,
-    /// The last password hash of the preset admin, and whether it is that of the factory password.
-    admin_hash: Mutex<(CompactString, bool)>,
+    /// For the password hashes that the users had last: whether each is that of the factory password.
+    factory_hashes: Mutex<BTreeMap<CompactString, bool>>,
 }
 
 /// Whether Roster has a value that was never copied in either direction.
@@ -129,7 +129,7 @@ impl<'a> MigrationSession<'a> {
             seen_in_nacos: Mutex::default(),
             intact: Mutex::default(),
             gray_names: Mutex::default(),
-            admin_hash: Mutex::default(),
+            factory_hashes: Mutex::default(),
         }
     }
 

@@ -397,13 +397,15 @@ impl State {
                 })
             }
             _ if method != Method::GET => self.reject(path),
-            ("/v1/cs/configs", "show") => {
-                self.configs.get(&key).cloned().ok_or((200, String::new()))
-            }
+            ("/v1/cs/configs", "show") => self
+                .configs
+                .get(&key)
+                .map(|config| self.decrypted(config))
+                .ok_or((200, String::new())),
             ("/v3/admin/cs/config", _) => self
                 .configs
                 .get(&key)
-                .cloned()
+                .map(|config| self.decrypted(config))
                 .ok_or_else(|| absent("Config not exist, please publish Config first.")),
             ("/v1/cs/configs", "beta") => {
                 Ok(json!({"code": 200, "message": "query beta ok", "data": self.betas.get(&key)}))
@@ -447,7 +449,7 @@ impl State {
                     .iter()
                     .find(|(of, entry)| *of == key && entry["id"] == params.get("nid"));
                 found
-                    .map(|(_, entry)| entry.clone())
+                    .map(|(_, entry)| self.decrypted(entry))
                     .ok_or_else(|| servlet_error(403, "Please check dataId, group or tenant."))
             }
             _ => self.reject(path),

@@ -139,6 +139,8 @@ pub struct State {
     /// Whether gRPC needs a token. HTTP always does.
     pub clients_log_in: bool,
     pub is_starting: bool,
+    /// The plaintext of each ciphertext, if an encryption plugin decrypts for the admin API.
+    pub plaintexts: BTreeMap<String, String>,
     /// The main ports of the members, and whether each runs.
     pub members: BTreeMap<u16, bool>,
     /// Whether the members announce addresses that nobody outside can reach.
@@ -172,6 +174,15 @@ pub struct State {
 impl State {
     fn is_v3(&self) -> bool {
         self.version.starts_with('3')
+    }
+
+    /// A stored version as the admin API shows it.
+    fn decrypted(&self, version: &Value) -> Value {
+        let mut shown = version.clone();
+        if let Some(plaintext) = self.plaintexts.get(text(&version["content"])) {
+            shown["content"] = plaintext.as_str().into();
+        }
+        shown
     }
 
     /// Changes a service, and pushes it.
@@ -275,7 +286,11 @@ impl State {
         let kept = json!({"type": "text", "desc": null, "appName": before["appName"], "configTags": before["configTags"]});
         let new = json!({"content": content, "type": more["type"], "desc": more["desc"], "appName": more["appName"],
             "configTags": more["config_tags"], "createUser": more["src_user"], "modifyTime": 1_798_161_811_579_u64});
-        let new = merged(kept, &new);
+        let mut new = merged(kept, &new);
+        if !text(&more["encryptedDataKey"]).is_empty() {
+            new["encryptedDataKey"] = more["encryptedDataKey"].clone();
+            new["md5"] = roster_model::md5_of(content).as_str().into();
+        }
         // An update records the text before it.
         let (operation, recorded) = if before.is_null() {
             ("I", &new)
