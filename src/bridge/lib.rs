@@ -12,11 +12,13 @@
 //!
 //! - `task.rs`: what all bridges share: the importer, retries, and the report for operators.
 //! - `blocker.rs`: what rejects a step that would lose data or callers.
+//! - `export_gate.rs`: whether a restored cluster may write to its origins.
 //! - `remote.rs`: HTTP, gRPC, TLS, login and rate limit towards another server.
 //! - `nacos/`: a migration. `site.rs`: a linked site. `kubernetes/`: Services in both directions
 //!   (feature `kubernetes`).
 
 pub mod blocker;
+mod export_gate;
 #[cfg(feature = "kubernetes")]
 mod kubernetes;
 mod kubernetes_scope;
@@ -27,7 +29,8 @@ pub mod task;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use compact_str::{CompactString, format_compact};
+use compact_str::CompactString;
+pub use export_gate::ExportGate;
 use futures_util::future::BoxFuture;
 use hyper::{HeaderMap, Response, StatusCode, header::USER_AGENT};
 pub use kubernetes_scope::{KubernetesScope, KubernetesScopeError};
@@ -56,6 +59,8 @@ const UNSET_GRACE: Duration = Duration::from_secs(300);
 pub struct Bridges {
     connections: Arc<Connections>,
     group: Arc<dyn Consensus>,
+    /// Whether this cluster may write to an origin.
+    pub gate: Arc<ExportGate>,
     running: Mutex<Vec<Arc<BridgeTask>>>,
 }
 
@@ -65,6 +70,7 @@ impl Bridges {
     pub fn new(connections: Arc<Connections>, group: Arc<dyn Consensus>) -> Arc<Self> {
         Arc::new(Self {
             connections,
+            gate: Arc::new(ExportGate::new(group.clone())),
             group,
             running: Mutex::default(),
         })
@@ -108,26 +114,13 @@ impl Bridges {
     /// Builds the record of a new origin, for the caller to propose. Fails if this node is no
     /// member of the Raft group.
     pub fn new_origin(&self, name: &str, settings: OriginSettings) -> Result<Origin, GroupError> {
-        let mark = self.mark()?;
+        let mark = self.gate.label()?.clone();
         Ok(Origin {
             name: name.into(),
             settings: Some(settings),
             mark,
             ..Origin::default()
         })
-    }
-
-    /// The origin label of this cluster, derived from the id of its Raft group. Exports and
-    /// requests carry the label, so that the cluster recognizes them when they come back.
-    fn mark(&self) -> Result<CompactString, GroupError> {
-        let status = self.group.status();
-        Ok(format_compact!(
-            "roster-{:08x}",
-            status
-                .member
-                .ok_or(GroupError::Unavailable(status.why))?
-                .group as u32
-        ))
     }
 
     /// Returns a rejection if a bridge of this cluster has sent the HTTP or gRPC request, and None
@@ -142,7 +135,7 @@ impl Bridges {
 
         // An origin from a backup has the label of the former cluster.
         let is_own = self.origins().iter().any(|origin| origin.mark == sent)
-            || self.mark().is_ok_and(|mark| mark == sent);
+            || self.gate.label().is_ok_and(|mark| mark == sent);
         if !is_own {
             return None;
         }
@@ -229,6 +222,7 @@ impl Bridges {
                 && origin
                     .migration()
                     .is_some_and(|migration| !migration.read_only)
+                && self.gate.is_open(origin)
             {
                 wanted.insert((name.clone(), Direction::Export), origin.clone());
             }

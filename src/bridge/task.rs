@@ -33,7 +33,7 @@ use tokio::{
 };
 
 use crate::{
-    Bridges,
+    Bridges, ExportGate,
     blocker::{Blocker, BlockerKind, Difference},
     remote::BridgeError,
 };
@@ -110,6 +110,7 @@ pub struct BridgeTask {
     pub(super) direction: Direction,
     pub(super) connections: Arc<Connections>,
     pub(super) group: Arc<dyn Consensus>,
+    gate: Arc<ExportGate>,
     pub(super) importer: Mutex<Importer>,
     pub(super) status: Mutex<BridgeReport>,
     /// The settings with which an export has made its current connection.
@@ -184,6 +185,7 @@ impl BridgeTask {
         Self {
             connections: bridges.connections.clone(),
             group: bridges.group.clone(),
+            gate: bridges.gate.clone(),
             importer: Mutex::new(Importer::new(now.tick, &origin.name, &origin.mark, rules)),
             status: Mutex::new(BridgeReport {
                 origin: origin.name.clone(),
@@ -234,6 +236,11 @@ impl BridgeTask {
             origin.settings == self.origin.settings && origin.incarnation == self.origin.incarnation
         });
         self.direction == Direction::Export || is_same.unwrap_or(self.origin.settings.is_none())
+    }
+
+    /// False in a restored cluster, until an operator resumes its exports.
+    pub(super) fn may_export(&self) -> bool {
+        self.gate.is_open(&self.origin)
     }
 
     /// The current settings of the migration. None if it has ended, or the origin is no migration.

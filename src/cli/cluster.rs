@@ -86,6 +86,14 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
+    /// Let a restored cluster write to Nacos and Kubernetes.
+    ///
+    /// After a restore or a recovery, a migration and the Kubernetes bridge only read. Run this when
+    /// the cluster has replaced the original one, and not in a rehearsal.
+    ResumeExports {
+        #[command(flatten)]
+        target: ApiArgs,
+    },
     /// Spread client connections evenly across the nodes.
     ///
     /// Instances stay registered while their clients move. This takes up to a minute.
@@ -165,6 +173,10 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
             return transfer_leadership(&target, address).await;
         }
         ClusterCommand::FinishUpgrade { target } => return finish_upgrade(&target).await,
+        ClusterCommand::ResumeExports { target } => {
+            let answer = target.call(endpoints::RESUME_EXPORTS, &NoInput).await?;
+            target.report(&answer, "this cluster may write to its origins")?;
+        }
         ClusterCommand::Rebalance { target } => rebalance(&target).await?,
         ClusterCommand::Compact { target } => {
             target.server.require_one()?;

@@ -11,7 +11,7 @@ use roster_model::{
 };
 use roster_ops::origins::{OriginList, StatusDepth, Waiver};
 use roster_schema::{
-    BlockerWaiver, CHANGED, ChangeResponse, MigrationRequest, MigrationStartResponse,
+    BlockerWaiver, CHANGED, ChangeResponse, MigrationRequest, MigrationStartResponse, NoInput,
     OriginListParams, RemoteServers, SiteLinkRequest, SitePolicyRequest, SwitchConfigsRequest,
     UnlinkSiteParams, split_list,
 };
@@ -228,6 +228,11 @@ pub(crate) async fn switch_configs(
     let waiver = parse_waiver(&request.waiver)?;
     let operation = context.api.switch_configs(!request.back, &waiver).await?;
     commit(context, Proposal::Origin(operation)).await
+}
+
+/// `POST /roster/v1/cluster/resume-exports`: lets a restored cluster write to its origins.
+pub(crate) async fn resume_exports(context: &Context, _: NoInput) -> ApiResult<ChangeResponse> {
+    commit(context, context.api.bridges.gate.resumption()?).await
 }
 
 /// `POST /roster/v1/migration/finish`: completes the migration, unless a blocker remains.

@@ -146,6 +146,7 @@ routes! {
         body_bytes: MEDIUM_BODY_BYTES, timeout: origins::CHECK_TIMEOUT;
     START_MIGRATION => origins::start, StartMigration,
         body_bytes: MEDIUM_BODY_BYTES, timeout: OPERATION_REQUEST_TIMEOUT;
+    RESUME_EXPORTS => origins::resume_exports, ResumeExports;
     SWITCH_CONFIGS => origins::switch_configs, SwitchConfigs, timeout: origins::CHECK_TIMEOUT;
     FINISH_MIGRATION => origins::finish, FinishMigration, timeout: origins::CHECK_TIMEOUT;
     ABORT_MIGRATION => origins::abort, AbortMigration, timeout: origins::CHECK_TIMEOUT;

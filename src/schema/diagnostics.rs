@@ -60,6 +60,8 @@ pub enum FindingKind {
     ExportFails,
     /// Nacos keeps outdated copies of Roster's instances.
     ExportFrozen,
+    /// A restored cluster does not write to Nacos or Kubernetes yet.
+    ExportsPaused,
     /// Callers get the instances of another site.
     Failover,
     /// An instance comes and goes.

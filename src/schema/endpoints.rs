@@ -201,6 +201,10 @@ pub static BALANCE_CONNECTIONS: Endpoint<NoInput, RebalanceReport> =
 pub static FINISH_UPGRADE: Endpoint<NoInput, UpgradeResponse> =
     Endpoint::post("/roster/v1/cluster/upgrade/finish");
 
+/// Lets a restored or recovered cluster write to the Nacos of its migration, and to Kubernetes.
+pub static RESUME_EXPORTS: Endpoint<NoInput, ChangeResponse> =
+    Endpoint::post("/roster/v1/cluster/resume-exports");
+
 /// Begins a Raft snapshot on the node that is asked.
 pub static WRITE_SNAPSHOT: Endpoint<NoInput, ChangeResponse> =
     Endpoint::post("/roster/v1/cluster/snapshot");

@@ -64,6 +64,7 @@ const WITHOUT_CASE: [(&str, &[&str]); 4] = [
             "switchConfigs",
             "finishMigration",
             "abortMigration",
+            "resumeExports",
         ],
     ),
     ("it needs a cluster without an admin", &["createFirstAdmin"]),

@@ -257,6 +257,11 @@ impl KubernetesSession<'_> {
     /// Takes the Services whose slices are to be written now. While this node may not write, they
     /// stay in the queue, and a note tells the operator.
     fn take_due(&self, due: &mut DelayedTasks<ObjectName, ()>, now: Tick) -> Vec<ObjectName> {
+        if !self.task.may_export() {
+            let note = "are not written after a restore, until `roster cluster resume-exports`";
+            self.task.set_notes("slices", vec![note.to_owned()]);
+            return Vec::new();
+        }
         if !self.may_write() {
             let note =
                 "are not written while this node has no majority, or may be missing instances";

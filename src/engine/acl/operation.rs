@@ -427,6 +427,8 @@ operations! {
     RestoreNamespace "restoreNamespace" Admin, Audited;
     /// Returns the state of the migration, of linked sites and of the bridge to Kubernetes.
     ListOrigins "listOrigins" Admin;
+    /// Lets a restored cluster write to Nacos and Kubernetes.
+    ResumeExports "resumeExports" Admin, Audited;
     /// Reads a Nacos, and returns what it has and what cannot move. Changes nothing.
     CheckMigration "checkMigration" Admin;
     /// Starts a migration from Nacos, or changes its settings.

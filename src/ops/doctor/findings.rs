@@ -941,6 +941,18 @@ impl Ops {
                 findings.push(report_frozen_export(language, until));
             }
         }
+        for origin in self.bridges.origins() {
+            if self.bridges.gate.is_paused(&origin) {
+                let origin = &origin.name;
+                let problem = phrase!(language, "exports-paused", origin);
+                let advice = phrase!(language, "resume-exports");
+                findings.push(Finding::serious(
+                    FindingKind::ExportsPaused,
+                    problem,
+                    advice,
+                ));
+            }
+        }
         for (site, services) in self.local_failovers() {
             if let Some(first) = services.first() {
                 findings.push(report_failover(language, &site, services.len(), first));

@@ -151,13 +151,13 @@ impl OriginStatus {
 
     /// Builds the status of an origin from the bridge reports of all nodes. Clients, failovers and
     /// blockers are added later.
-    fn new(origin: &Origin, reports: &[NodeBridgeReport]) -> Self {
+    fn new(origin: &Origin, is_paused: bool, reports: &[NodeBridgeReport]) -> Self {
         let mut status = Self {
             name: origin.name.clone(),
             urls: origin.urls().to_vec(),
             read_only: origin
                 .migration()
-                .is_some_and(|migration| migration.read_only),
+                .is_some_and(|migration| migration.read_only || is_paused),
             configs_switched: origin.configs_switched,
             ..Self::default()
         };
@@ -179,6 +179,11 @@ impl OriginStatus {
             status.add_import(node, report);
         }
         status.add_exports(&exports);
+        if is_paused {
+            let why = "this cluster was restored, and writes nothing there until `roster \
+                       cluster resume-exports`";
+            status.error.get_or_insert_with(|| why.to_owned());
+        }
 
         // A migration that writes to Nacos is not complete before its export works.
         let lacks_export =
@@ -382,7 +387,7 @@ impl Ops {
         let reports = others.merge(self.bridges.reports(), remote.await).entries;
         let mut statuses: Vec<_> = origins
             .iter()
-            .map(|origin| OriginStatus::new(origin, &reports))
+            .map(|origin| OriginStatus::new(origin, self.bridges.gate.is_paused(origin), &reports))
             .collect();
         if depth == StatusDepth::Progress {
             return statuses;

@@ -10,6 +10,7 @@ use super::{
     rehearsal::link,
     with_both_versions, with_versions,
 };
+use crate::support::{eventually, path, run_backup};
 
 const AGENT: &str = "Nacos-Java-Client:v2.5.1";
 
@@ -378,7 +379,7 @@ async fn an_encrypted_config_is_copied_as_ciphertext() {
             assert_eq!(shown["content"], "sealed-2");
             assert_eq!(shown["encryptedDataKey"], "key-2");
             let history = node
-                .get("/roster/v1/configs/history?dataId=cipher-aes-db")
+                .get("/roster/v1/configs/versions?dataId=cipher-aes-db")
                 .await;
             assert_eq!(
                 history["versions"].as_array().map(Vec::len),
@@ -387,6 +388,51 @@ async fn an_encrypted_config_is_copied_as_ciphertext() {
             );
         },
     )
+    .await;
+}
+
+#[tokio::test]
+async fn a_restored_cluster_writes_to_nacos_only_after_an_operator_has_resumed_that() {
+    with_both_versions(&[], async |sides| {
+        let dir = tempfile::tempdir().expect("a directory");
+        let (file, data) = (dir.path().join("backup"), dir.path().join("restored"));
+        sides.nacos.state().publish("app", "first", &Value::Null);
+        sides.cli.ok("migrate start URL", &[]).await;
+        sides.cli.ok("migrate switch-config", &[]).await;
+        sides
+            .cli
+            .ok(&format!("backup create {}", file.display()), &[])
+            .await;
+        sides.cli.ok("config delete app", &[]).await;
+        eventually("Nacos has lost the config", async || {
+            sides.nacos.state().config("app").is_null()
+        })
+        .await;
+
+        sides.node.kill();
+        let place = ["--data", path(&data), "--advertise", &sides.node.address];
+        run_backup(&[&["restore", path(&file)], &place[..]].concat()).expect("restores");
+        sides.node.launch.data = data;
+        let writes = sides.nacos.state().writes;
+        sides.node.start_again();
+        sides.node.wait_until_ready().await;
+        let provider = sides.node.connect(AGENT).await;
+        provider.register("orders", 1).await;
+
+        sides.cli.status_says("is not copied to Nacos").await;
+        sides
+            .cli
+            .rejected("doctor", "roster cluster resume-exports")
+            .await;
+        assert_eq!(sides.nacos.state().writes, writes);
+
+        sides.cli.ok("cluster resume-exports", &[]).await;
+        sides.nacos_lists("orders", &[1]).await;
+        eventually("Nacos has the config", async || {
+            sides.nacos.state().config("app")["content"] == "first"
+        })
+        .await;
+    })
     .await;
 }
 

@@ -261,6 +261,7 @@ impl MigrationSession<'_> {
             // Check the owner again: catching up may have applied `switch-config --back`.
             let may_write = self.roster_owns_configs()
                 && !self.migration.read_only
+                && self.task.may_export()
                 && self.mode == SessionMode::Follow;
             let is_changed_only_in_nacos =
                 digests.is_changed_in_nacos() && !digests.is_changed_in_roster();
