@@ -11,7 +11,7 @@ from harness.commands import run
 
 SETTINGS = "/etc/roster/roster.toml"
 BACKUPS = "/var/lib/roster-backups"
-LAST_RELEASE = ROOT / "tests/system/upgrade/last-release"
+FIRST_ROLLING = ROOT / "tests/system/upgrade/first-rolling"
 # Seconds for anything that must happen. An emulated machine says nothing about speed.
 TIMEOUT = 600
 
@@ -25,14 +25,14 @@ systemctl daemon-reload
 
 
 def previous_release():
-    """The commit of the last release, and the binary that `upgrade/run --install` has built."""
-    commit = LAST_RELEASE.read_text().split()[1]
+    """The oldest commit that allows a rolling upgrade, and its binary of `upgrade/run`."""
+    commit = FIRST_ROLLING.read_text().split()[1]
     target = os.environ.get("CARGO_TARGET_DIR", ROOT / "target")
     return commit, os.environ.get("PREVIOUS_ROSTER") or f"{target}/releases/roster-{commit}"
 
 
 def pack_previous_release(directory):
-    """Returns a deb with the binary, units, scripts and settings of the last release."""
+    """Returns a deb with the binary, units, scripts and settings of `previous_release`."""
     commit, binary = previous_release()
     run("strip", "-o", directory / "roster", binary)
 
