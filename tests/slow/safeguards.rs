@@ -22,6 +22,8 @@ const PYTHON: &str = "Nacos-Python-Client:v3.2.0";
 const OVER_HTTP: &str = "/nacos/v1/ns/instance?serviceName=orders&ip=10.0.0.1&port=81";
 /// A node that starts does not wait long for the instances of silent members.
 const QUICK_START: &[&str] = &["--startup-sync-timeout", "2s"];
+/// As in [`LONG_WRITE_TIMEOUT`].
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The size of each config of an import.
 const LARGE_BYTES: usize = 100_000;
 /// The bytes per second of a link that needs half a minute for an import.
@@ -164,7 +166,13 @@ async fn a_node_that_catches_up_with_an_import_stays_ready_and_takes_writes() {
     let stays_ready = throughout("it is ready", async || {
         is_connected(&provider).await && far.is_ready().await
     });
-    let ((), (status, body)) = tokio::join!(stays_ready, publish(far, "app", "text"));
+    // The write must outlast its timeout. The wait after that is limited, and a slow machine does not
+    // reach the rate of the link, so the rest of the import may then come faster.
+    let widens = async {
+        tokio::time::sleep(WRITE_TIMEOUT + Duration::from_secs(1)).await;
+        links.set(&narrow, LinkCondition::default());
+    };
+    let ((), (), (status, body)) = tokio::join!(stays_ready, widens, publish(far, "app", "text"));
     assert_eq!(status, 200, "{body}");
     assert!(!provider.is_redirected());
 }
