@@ -346,7 +346,7 @@ async fn no_user_is_copied_whose_password_everybody_knows() {
             cli.ok("migrate switch-config", &[]).await;
             cli.rejected("migrate finish", "legacy is not copied").await;
             nacos.change(|state| {
-                *state.accounts[0].last_mut().expect("a user") = user("legacy", "changed")
+                *state.accounts[0].last_mut().expect("a user") = user("legacy", "changed");
             });
             cli.until("migrate finish", "finished").await;
         },
