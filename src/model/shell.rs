@@ -21,8 +21,6 @@ pub struct SuggestedCommand {
     name: &'static str,
     arguments: Vec<String>,
     options: Vec<String>,
-    /// Whether an argument would be taken for an option, unless it comes after `--`.
-    needs_separator: bool,
 }
 
 impl SuggestedCommand {
@@ -32,16 +30,13 @@ impl SuggestedCommand {
             name,
             arguments: Vec::new(),
             options: Vec::new(),
-            needs_separator: false,
         }
     }
 
     /// Adds a positional argument.
     #[must_use]
     pub fn argument(mut self, value: impl Display) -> Self {
-        let value = value.to_string();
-        self.needs_separator |= value.starts_with('-');
-        self.arguments.push(shell_quote(&value));
+        self.arguments.push(value.to_string());
         self
     }
 
@@ -67,10 +62,16 @@ impl SuggestedCommand {
 
 impl Display for SuggestedCommand {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let words = if self.needs_separator {
-            [&self.options[..], &["--".to_owned()], &self.arguments].concat()
+        let arguments: Vec<_> = self
+            .arguments
+            .iter()
+            .map(|word| shell_quote(word))
+            .collect();
+        // An argument with a leading dash would be parsed as an option, unless it follows `--`.
+        let words = if self.arguments.iter().any(|word| word.starts_with('-')) {
+            [&self.options[..], &["--".to_owned()], &arguments].concat()
         } else {
-            [&self.arguments[..], &self.options].concat()
+            [&arguments[..], &self.options].concat()
         };
         write!(out, "roster {}", self.name)?;
         words.iter().try_for_each(|word| write!(out, " {word}"))

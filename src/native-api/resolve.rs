@@ -13,7 +13,7 @@ use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use axum::http::Method;
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, context::Context};
-use roster_auth::{AuthError, Authorized, audit::AuditFilter};
+use roster_auth::{AuthError, Authorized, Principal, audit::AuditFilter};
 use roster_engine::{
     acl::{AccessRules, OperationId},
     node::NodeError,
@@ -593,17 +593,24 @@ fn check_ip(ip: &str) -> ApiResult<()> {
     Ok(check_param(ParamName::Ip, not_blank("ip", ip)?)?)
 }
 
+/// The sender, if it may change at least one service in `namespace`, or with `None` in any. The
+/// caller must authorize each service that it changes.
+fn service_writer(context: &Context, namespace: Option<&str>) -> ApiResult<Principal> {
+    let principal = context.defer_authorization();
+    let all_services = AllServices(namespace.map(Into::into));
+    if !principal.may_some(Action::Write, ResourceKind::Services, namespace) {
+        context.authorize(&all_services)?;
+    }
+    context.audit(&all_services);
+    Ok(principal)
+}
+
 /// The host of an address at which a service of the namespace has an instance, or has just had one.
 /// The caller must check the permission for each of these services.
 pub(crate) async fn address(context: &Context, request: &DrainAllRequest) -> ApiResult<HostKey> {
     let DrainAllRequest { ip, port, .. } = request;
     let id = namespace(context, &request.namespace).await?;
-    let principal = context.defer_authorization();
-    let all_services = AllServices(Some(id.clone()));
-    if !principal.may_some(Action::Write, ResourceKind::Services, Some(&id)) {
-        context.authorize(&all_services)?;
-    }
-    context.audit(&all_services);
+    let principal = service_writer(context, Some(&id))?;
 
     check_ip(ip)?;
     if *port == 0 {
@@ -629,21 +636,14 @@ pub(crate) async fn address(context: &Context, request: &DrainAllRequest) -> Api
     Err(address_not_found(context, &host, Some(*port)).unconfirmed_by(&silent))
 }
 
-/// The namespaces in which the sender may read an instance with this IP address, and with `port` if
-/// it is given. Without a port, also those in which the host is in maintenance. Fails if there is
-/// none, unless an instance has just left that port. The caller must check the permission for what
-/// it changes.
+/// The namespaces that have a readable instance at this address, or a maintenance of this host.
+/// Fails for an unknown address. The caller must authorize its changes.
 pub(crate) async fn namespaces_at(
     context: &Context,
     ip: &str,
     port: Option<u16>,
 ) -> ApiResult<BTreeSet<CompactString>> {
-    let principal = context.defer_authorization();
-    let all_services = AllServices(None);
-    if !principal.may_some(Action::Write, ResourceKind::Services, None) {
-        context.authorize(&all_services)?;
-    }
-    context.audit(&all_services);
+    let principal = service_writer(context, None)?;
     check_ip(ip)?;
 
     context.api.group.catch_up().await?;
