@@ -3,13 +3,12 @@
 
 use std::{fs, path::Path, process::Command};
 
-use crate::support::{DEADLINE, Launch, NodeProcess, doctor, first_finding, run_command, until};
+use crate::{
+    deploy,
+    support::{DEADLINE, Launch, NodeProcess, doctor, first_finding, run_command, until},
+};
 
 const PUBLISHED: [&str; 2] = ["--peer-secret", "only-for-this-machine"];
-
-fn repository_file(path: &str) -> String {
-    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join(path)).expect(path)
-}
 
 async fn restart(node: &mut NodeProcess, more: &[&str]) {
     node.kill();
@@ -20,7 +19,7 @@ async fn restart(node: &mut NodeProcess, more: &[&str]) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn no_cluster_is_created_with_the_secret_of_the_guide() {
-    let guide = repository_file("docs/guides/deploy.md");
+    let guide = deploy::text("docs/guides/deploy.md");
     let mut lines = guide.lines();
     let secret = lines.find_map(|line| line.strip_prefix("ROSTER_PEER_SECRET="));
     let dir = tempfile::tempdir().expect("a directory");
@@ -66,7 +65,7 @@ async fn an_existing_cluster_keeps_working_and_is_critical_until_the_secret_is_g
 
 #[test]
 fn the_nodes_of_the_compose_file_agree_on_a_random_secret() {
-    let compose = repository_file("deploy/compose/compose.yaml");
+    let compose = deploy::text("deploy/compose/compose.yaml");
     let (_, rest) = compose.split_once("  - |\n").expect("a script");
     let (script, _) = rest.split_once("  - roster\n").expect("its end");
 

@@ -4,10 +4,9 @@ use std::{fs, path::Path};
 
 use roster_model::{ConfigAttributes, ConfigFormat};
 use serde_json::{Value, json};
-use tokio::process::Command;
 
 use crate::support::{
-    EmbeddedNode, HttpRequest, Node, Session, payload,
+    EmbeddedNode, HttpRequest, Node, Session, payload, run_cli,
     zip::{unzipped, upload},
 };
 
@@ -56,23 +55,6 @@ async fn create_namespace(node: &Node, id: &str) {
     node.ok_with("POST", "/roster/v1/namespaces", &body).await;
 }
 
-/// Runs a command in `dir`. Returns all that it printed, as an error if it has failed.
-async fn roster(node: &Node, dir: &Path, words: &str) -> Result<String, String> {
-    let output = Command::new(env!("CARGO_BIN_EXE_roster"))
-        .args(words.split(' '))
-        .args(["--server", &node.address])
-        .current_dir(dir)
-        .output()
-        .await
-        .expect("it starts");
-    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() {
-        Ok(printed)
-    } else {
-        Err(printed)
-    }
-}
-
 /// The files of a Nacos export of a namespace.
 async fn export(node: &Node, namespace: &str, mode: &str) -> Vec<(String, String)> {
     let target = format!("{V1}?{mode}=true&ids=&tenant={namespace}");
@@ -82,7 +64,7 @@ async fn export(node: &Node, namespace: &str, mode: &str) -> Vec<(String, String
 /// Copies the config from the namespace `source` to the empty one that is named after the `way`.
 /// Some ways only bring a config back, so it is first published there.
 async fn copy(node: &Node, dir: &Path, way: &str) {
-    let run = async |words: &str| roster(node, dir, words).await.expect(way);
+    let run = async |words: &str| run_cli(node, dir, words).await.expect(way);
     let remove = async || {
         node.ok("DELETE", &format!("{V1}?{NAME}&tenant={way}"))
             .await
@@ -178,7 +160,7 @@ async fn an_apply_of_an_unpacked_export_carries_tags_and_names_what_it_cannot_ca
     for (name, text) in export(&node, "", "exportV2").await {
         fs::write(dir.path().join(name), text).expect("is written");
     }
-    let apply = async || roster(&node, dir.path(), "config apply . --namespace copy").await;
+    let apply = async || run_cli(&node, dir.path(), "config apply . --namespace copy").await;
     let rejected = apply().await.expect_err("attributes would be lost");
     let named = "cannot set its encryptedDataKey, use, effect, schema";
     assert!(rejected.contains(named), "{rejected}");
@@ -236,7 +218,7 @@ async fn a_publish_keeps_the_description_and_the_tags_that_it_does_not_mention()
 async fn a_restore_by_name_brings_its_namespace_back_and_can_be_repeated() {
     let node = EmbeddedNode::start().await;
     let dir = tempfile::tempdir().expect("a directory");
-    let run = async |words: &str| roster(&node, dir.path(), words).await.expect(words);
+    let run = async |words: &str| run_cli(&node, dir.path(), words).await.expect(words);
     let config = format!("{V1}?group=SHOP&dataId=a&tenant=shop");
     let restore = "backup restore-namespace all.backup shop a";
     create_namespace(&node, "shop").await;
@@ -260,7 +242,7 @@ async fn a_restore_by_name_brings_its_namespace_back_and_can_be_repeated() {
 async fn a_restore_by_name_replaces_only_what_is_named() {
     let node = EmbeddedNode::start().await;
     let dir = tempfile::tempdir().expect("a directory");
-    let run = async |words: &str| roster(&node, dir.path(), words).await;
+    let run = async |words: &str| run_cli(&node, dir.path(), words).await;
     let config = |group: &str| format!("{V1}?group={group}&dataId=cart");
     let publish = async |content: &str| {
         for group in ["SHOP", "WEB"] {
@@ -292,7 +274,7 @@ async fn a_restore_by_name_replaces_only_what_is_named() {
 async fn an_export_has_no_path_that_is_unsafe_to_unpack() {
     let node = EmbeddedNode::start().await;
     let dir = tempfile::tempdir().expect("a directory");
-    let run = async |words: &str| roster(&node, dir.path(), words).await;
+    let run = async |words: &str| run_cli(&node, dir.path(), words).await;
     node.ok("POST", &format!("{V1}?group=SHOP&dataId=.env&content=1"))
         .await;
 

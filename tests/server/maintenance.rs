@@ -1,11 +1,13 @@
 //! Draining all services at an address, and the maintenance of hosts, at a single node.
 
+use std::path::Path;
+
 use serde_json::{Value, json};
 
 use crate::support::{
     DEADLINE, EmbeddedNode, Session,
     auth::{ADMIN, ask, auth_on, log_in, user},
-    eventually, parsed, until,
+    eventually, parsed, run_cli, until,
 };
 
 const HOST: &str = "10.0.0.1";
@@ -93,20 +95,6 @@ fn drain_of_host() -> Value {
     json!({"namespace": "public", "ip": HOST, "reason": "new kernel", "graceMillis": 0})
 }
 
-/// Whether the command has succeeded, and what it has printed.
-async fn run(node: &EmbeddedNode, words: &str) -> (bool, String) {
-    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_roster"));
-    command
-        .args(words.split(' '))
-        .args(["--server", &node.address]);
-    let output = command.output().await.expect("starts");
-    let printed = [output.stdout, output.stderr].concat();
-    (
-        output.status.success(),
-        String::from_utf8_lossy(&printed).into_owned(),
-    )
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_succeeds_only_if_the_address_serves_no_other_namespace() {
     let node = EmbeddedNode::start().await;
@@ -118,6 +106,7 @@ async fn a_drain_succeeds_only_if_the_address_serves_no_other_namespace() {
             caller.count("dev", "cart").await,
         ]
     };
+    let run = async |words: &str| run_cli(&node, Path::new("."), words).await;
 
     for (drain, undo) in [
         (
@@ -129,8 +118,7 @@ async fn a_drain_succeeds_only_if_the_address_serves_no_other_namespace() {
             "host enable 10.0.0.1",
         ),
     ] {
-        let (is_safe, printed) = run(&node, drain).await;
-        assert!(!is_safe, "{printed}");
+        let printed = run(drain).await.expect_err(drain);
         assert!(
             printed.contains("namespaces: dev. Add --all-namespaces"),
             "{printed}"
@@ -138,39 +126,31 @@ async fn a_drain_succeeds_only_if_the_address_serves_no_other_namespace() {
         assert_eq!(counts().await, [0, 1], "the scope stays");
 
         for (scope, expected) in [("-n public", [0, 1]), ("--all-namespaces", [0, 0])] {
-            let (is_safe, printed) = run(&node, &format!("{drain} {scope}")).await;
-            assert!(is_safe, "{printed}");
+            run(&format!("{drain} {scope}")).await.expect(scope);
             assert_eq!(counts().await, expected, "{drain} {scope}");
         }
-        assert!(
-            run(&node, drain).await.0,
-            "the other namespace is drained too"
-        );
+        let repeated = run(drain).await;
+        repeated.expect("the other namespace is drained too");
 
-        let (is_undone, printed) = run(&node, &format!("{undo} --all-namespaces")).await;
-        assert!(is_undone, "{printed}");
+        run(&format!("{undo} --all-namespaces")).await.expect(undo);
         assert_eq!(counts().await, [1, 1]);
     }
 
     // The maintenance of a host that is down can be extended, and an instance may just have left.
+    let succeed = async |words: &str| run(words).await.expect(words);
     let drain = "host drain 10.0.0.1 --reason kernel --all-namespaces";
-    assert!(run(&node, drain).await.0);
-    assert!(
-        run(&node, "instance deregister cart 10.0.0.1:80 -n dev")
-            .await
-            .0
-    );
-    let (_, printed) = run(&node, drain).await;
+    succeed(drain).await;
+    succeed("instance deregister cart 10.0.0.1:80 -n dev").await;
+    let printed = succeed(drain).await;
     assert!(
         printed.contains("in dev, public is in maintenance"),
         "{printed}"
     );
-    assert!(run(&node, "instance deregister admin 10.0.0.1:81").await.0);
-    let (is_safe, printed) = run(&node, "instance drain 10.0.0.1:81 --all-namespaces").await;
-    assert!(is_safe, "{printed}");
+    succeed("instance deregister admin 10.0.0.1:81").await;
+    succeed("instance drain 10.0.0.1:81 --all-namespaces").await;
 
-    let (is_safe, printed) = run(&node, "instance drain 10.0.0.2:80 --all-namespaces").await;
-    assert!(!is_safe, "a mistyped address: {printed}");
+    let mistyped = run("instance drain 10.0.0.2:80 --all-namespaces").await;
+    mistyped.expect_err("a mistyped address");
     node.stop().await;
 }
 

@@ -16,7 +16,7 @@ mod udp;
 pub mod xds;
 pub mod zip;
 
-use std::time::Duration;
+use std::{path::Path, time::Duration};
 
 pub use certificates::Certificates;
 pub use http::{HttpAnswer, HttpConnection, HttpRequest, read_head};
@@ -69,4 +69,21 @@ pub fn instance(port: u16) -> Value {
 /// The program that Cargo built for these tests.
 pub fn roster() -> std::process::Command {
     roster_test_support::roster_command(env!("CARGO_BIN_EXE_roster"))
+}
+
+/// Runs a command against `node`, in `dir`. Returns its output, as an error if it has failed.
+pub async fn run_cli(node: &Node, dir: &Path, words: &str) -> Result<String, String> {
+    let output = tokio::process::Command::from(roster())
+        .args(words.split(' '))
+        .args(["--server", &node.address])
+        .current_dir(dir)
+        .output()
+        .await
+        .expect("it starts");
+    let printed = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
+    if output.status.success() {
+        Ok(printed)
+    } else {
+        Err(printed)
+    }
 }
