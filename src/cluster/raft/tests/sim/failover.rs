@@ -281,7 +281,6 @@ fn writes_succeed_if_each_commit_takes_longer_than_the_first_retry_timeout() {
     write(&mut cluster, follower, 3);
 }
 
-/// The followers sync nothing more, so their last sync is all that they know of their disks.
 #[test]
 fn a_leader_behind_a_firewall_is_deposed_although_the_last_sync_was_slow() {
     let (mut cluster, leader, follower) = serving();
@@ -300,6 +299,24 @@ fn a_leader_behind_a_firewall_is_deposed_although_the_last_sync_was_slow() {
 
     let took = write(&mut cluster, follower, 3);
     assert!(took < Duration::from_secs(10), "{took:?}");
+}
+
+#[test]
+fn a_leader_behind_a_firewall_is_deposed_while_all_disks_are_slow() {
+    let (mut cluster, leader, follower) = serving();
+    for node in ALL {
+        slow_down(&cluster, node, 400);
+    }
+    write(&mut cluster, follower, 2);
+    cluster.pass(Duration::from_secs(1));
+
+    let term = cluster.term();
+    for node in cluster.others(leader) {
+        cluster.block(node, leader, Some(Block::Drop));
+    }
+
+    write(&mut cluster, follower, 3);
+    assert!(cluster.term() > term);
 }
 
 #[test]
