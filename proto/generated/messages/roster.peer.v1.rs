@@ -27,7 +27,7 @@ pub struct Hello {
     /// Name of the cluster.
     #[prost(string, tag = "2")]
     pub cluster: ::prost::alloc::string::String,
-    /// Empty since version 15, in which the channel binding makes each proof unique.
+    /// Unused. The channel binding prevents replay.
     #[prost(bytes = "bytes", tag = "3")]
     pub challenge: ::prost::bytes::Bytes,
     /// Main address of the node, `host:port`, as it says itself.

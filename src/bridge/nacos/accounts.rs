@@ -107,9 +107,8 @@ impl NacosServer {
     }
 }
 
-/// Whether a hash is that of the password with which Nacos up to 2.2.3 presets its admin, and with
-/// which all versions store LDAP users. Such a hash has the cost 10. Hashes with a much higher cost are not tried, because the source could keep a
-/// core busy for hours with one.
+/// Whether a bcrypt hash matches `nacos`, the default password. Nacos uses a cost factor of 10.
+/// Much higher factors are not checked, because one such hash could keep a core busy for hours.
 pub(super) async fn is_factory_password(hash: CompactString) -> bool {
     let is_cheap = hash
         .parse::<bcrypt::HashParts>()

@@ -161,7 +161,7 @@ pub(super) struct ConfigEntry {
 #[serde(rename_all = "camelCase")]
 pub(super) struct ConfigDetail {
     pub(super) content: String,
-    /// That of the stored content, even if an encryption plugin has decrypted `content`.
+    /// The MD5 of the stored content, even if an encryption plugin has decrypted `content`.
     pub(super) md5: Option<CompactString>,
     #[serde(flatten)]
     pub(super) attributes: SourceAttributes,

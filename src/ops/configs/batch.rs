@@ -287,10 +287,10 @@ impl ConfigOps<'_> {
         }
     }
 
-    /// Copies configs into a namespace. Each entry of `wanted` has the serial
-    /// number of the source, and the group and the `dataId` of the copy. An empty group or `dataId`
-    /// means that of the source. The copies are written as an import with `policy`. Fails without a
-    /// change if a source does not exist, or if the sender may not read it.
+    /// Copies configs into a namespace. Each entry of `wanted` has the serial number of the source,
+    /// and the group and the `dataId` of the copy. An empty group or `dataId` defaults to the
+    /// source's. The copies are written as an import with `policy`. Fails without a change if a
+    /// source does not exist, or if the sender may not read it.
     pub async fn clone_configs(
         self,
         sender: &BatchSender,

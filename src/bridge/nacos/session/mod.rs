@@ -67,7 +67,7 @@ pub(super) struct MigrationSession<'a> {
     intact: Mutex<Vec<IntactVerdict>>,
     /// The gray releases of each config. Its history is read again only after a notice.
     gray_names: Mutex<BTreeMap<ConfigKey, Vec<CompactString>>>,
-    /// For the password hashes that the users had last: whether each is that of the factory password.
+    /// Caches whether each current password hash matches the default password.
     factory_hashes: Mutex<BTreeMap<CompactString, bool>>,
 }
 

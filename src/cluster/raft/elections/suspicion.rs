@@ -158,8 +158,8 @@ impl Suspicion {
         (is_slow || self.is_silent(now, threshold)).then_some(LeaderFault::Unresponsive)
     }
 
-    /// Whether the leader's answers take longer than `threshold`, if they come at all. Failed probes
-    /// cannot show that for a threshold above their timeout, which one slow sync can cause.
+    /// Whether the leader has not responded for `threshold`. This also works if slow syncs have
+    /// raised the threshold above the probe timeout.
     fn is_silent(&self, now: Instant, threshold: Duration) -> bool {
         let (answered, failed_since) = self.last_answer;
         // No request waits longer than a handshake may take.
