@@ -5,14 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use compact_str::CompactString;
 use roster_engine::{
     configs::Configs,
     registry::{ServiceView, Views, address},
     state_machine::State,
 };
 use roster_model::{
-    Address, Audience, ClusterMetadata, CommittedKey, CommittedValue, HealthChecker, OWN_PROBE,
-    Secret, Selector, ServiceKey,
+    Address, Audience, CommittedKey, CommittedValue, HealthChecker, OWN_PROBE, Secret, Selector,
+    ServiceKey,
 };
 use roster_wire::JsonSize;
 use serde_json::{Value, json};
@@ -64,14 +65,12 @@ impl ShownValues<'_> {
                     "metadata": settings.metadata,
                 });
                 // The removal of a service also removes its health checks.
-                for (name, cluster) in view.configured_clusters() {
-                    shown["clusters"][name] = show_cluster(cluster);
+                for (name, _) in view.configured_clusters() {
+                    shown["clusters"][name] = show_cluster(&view, name);
                 }
                 shown
             }
-            CommittedKey::Cluster(service, cluster) => {
-                show_cluster(&self.view(service).settings(cluster))
-            }
+            CommittedKey::Cluster(service, cluster) => show_cluster(&self.view(service), cluster),
             key => match self.state.get(key)? {
                 CommittedValue::Instance { service, instance } => {
                     self.instance(&service, &address(&instance))?
@@ -118,7 +117,8 @@ impl ShownValues<'_> {
     }
 }
 
-fn show_cluster(settings: &ClusterMetadata) -> Value {
+fn show_cluster(view: &ServiceView, cluster: &str) -> Value {
+    let settings = view.settings(cluster);
     let mut shown = match &settings.checker {
         HealthChecker::Tcp => json!({"check": "tcp"}),
         HealthChecker::Http {
@@ -139,6 +139,10 @@ fn show_cluster(settings: &ClusterMetadata) -> Value {
     shown["failureThreshold"] = json!(settings.timing.failures);
     shown["successThreshold"] = json!(settings.timing.recoveries);
     shown["metadata"] = json!(settings.metadata);
+    if let Some(recipients) = view.secret_recipients(cluster) {
+        let entries = Vec::from_iter(recipients.entries().map(CompactString::as_str));
+        shown["secretRecipients"] = entries.join(", ").into();
+    }
     shown
 }
 

@@ -43,7 +43,8 @@ pub(super) enum NamespaceCommand {
     },
     /// Delete an unused namespace that has no configs and no instances.
     ///
-    /// Its empty services are deleted too, with their settings. --dry-run lists them.
+    /// Its empty services are deleted too, with their settings, and so are the permissions that name
+    /// it. --dry-run lists them. Its config history is then visible only to admins.
     #[command(visible_alias = "remove")]
     Delete {
         /// Namespace ID, as configured in clients.

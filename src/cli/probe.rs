@@ -56,6 +56,11 @@ pub(super) struct CheckArgs {
     /// Run this MySQL query after logging in.
     #[arg(long, requires = "user")]
     query: Option<CompactString>,
+    /// Also send the password, headers and query string to this instance (HOST:PORT) or network
+    /// (CIDR). Can be repeated. With --replace, send them only there [default: the current
+    /// instances, and those that an admin registers]
+    #[arg(long, requires = "CheckTypeArgs", value_name = "ADDRESS")]
+    send_secrets_to: Vec<CompactString>,
     /// Reset omitted options to their defaults.
     #[arg(long, requires = "CheckTypeArgs")]
     replace: bool,
@@ -142,6 +147,7 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
         cluster: Some(args.cluster.as_str().into()),
         checker,
         port: args.port,
+        secret_recipients: Some(args.send_secrets_to.clone()).filter(|added| !added.is_empty()),
     };
     if !args.replace {
         keep_omitted_settings(&mut request, fetch_check(&args).await?)?;
@@ -154,11 +160,15 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
         return Ok(ExitCode::SUCCESS);
     };
 
-    let done = format!(
+    let mut lines = vec![format!(
         "the health check of {} in cluster {} is changed",
         args.service, args.cluster
-    );
-    args.target.report(&answer, &done)
+    )];
+    // The change is made, so the command must not fail for this.
+    if let Ok(check) = fetch_check(&args).await {
+        lines.extend(recipients_line(&check));
+    }
+    args.target.report(&answer, &lines.join("\n"))
 }
 
 /// Fills in what a request leaves out from the `current` check, because the request replaces all of
@@ -168,6 +178,9 @@ fn keep_omitted_settings(
     current: ClusterHealthCheck,
 ) -> anyhow::Result<()> {
     request.port = request.port.or(current.port);
+    if let Some(added) = &mut request.secret_recipients {
+        added.extend(current.secret_recipients.into_iter().flatten());
+    }
 
     let (new, old) = (&mut request.checker, current.checker);
     new.interval_millis = new.interval_millis.or(old.interval_millis);
@@ -197,6 +210,15 @@ fn keep_omitted_settings(
     new.user = new.user.take().or(old.user);
     new.query = new.query.take().or(old.query);
     Ok(())
+}
+
+/// Names the recipients of a check's secrets, if it has any secrets.
+fn recipients_line(check: &ClusterHealthCheck) -> Option<String> {
+    let recipients = match check.secret_recipients.as_deref()? {
+        [] => "none".to_owned(),
+        entries => printable(&entries.join(", ")),
+    };
+    Some(format!("secretRecipients: {recipients}"))
 }
 
 /// Reads the current health check of the cluster.
@@ -229,5 +251,6 @@ async fn show(args: &CheckArgs) -> anyhow::Result<ExitCode> {
             _ => lines.push(printable(&format!("{name}: {value}"))),
         }
     }
+    lines.extend(recipients_line(&check));
     args.target.report(&check, &lines.join("\n"))
 }

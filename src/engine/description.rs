@@ -131,7 +131,15 @@ impl Description {
                 vec![CommittedKey::Drained(service(), address.clone())]
             }
         };
-        Self::new(operation.service().target(), keys)
+
+        let mut description = Self::new(operation.service().target(), keys);
+        if let MetadataOperation::UpdateCluster { metadata, .. }
+        | MetadataOperation::HealthCheck { metadata, .. } = operation
+            && metadata.secret_recipients.is_some()
+        {
+            description.since = ClusterVersion(6);
+        }
+        description
     }
 
     fn of_access(operation: &AccessOperation) -> Self {
@@ -231,6 +239,7 @@ impl Description {
             | CommittedKey::Config(..)
             | CommittedKey::FormerConfig(..)
             | CommittedKey::AppliedConfig(_)
+            | CommittedKey::SealedHistory(_)
             | CommittedKey::Switch(_)
             | CommittedKey::TokenKeys
             | CommittedKey::ExternalLogouts(_)

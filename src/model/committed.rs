@@ -88,6 +88,9 @@ pub enum CommittedValue {
     Revocation(Revocation),
     /// The maintenance of a host.
     Maintenance(Box<Maintenance>),
+    /// The config versions of this namespace that ended before this revision belong to a deleted
+    /// namespace with the same id. Only admins may read them.
+    SealedHistory(CompactString, u64),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -141,6 +144,8 @@ pub enum CommittedKey {
     Revocation(CompactString),
     /// The maintenance of a host.
     Maintenance(HostKey),
+    /// The end of the sealed config history of a namespace, by its id.
+    SealedHistory(CompactString),
 }
 
 /// A change of the state machine.
@@ -188,7 +193,7 @@ impl CommittedKey {
     /// The namespace that it belongs to, if any.
     pub fn namespace(&self) -> Option<&str> {
         match self {
-            CommittedKey::Namespace(id) => Some(id),
+            CommittedKey::Namespace(id) | CommittedKey::SealedHistory(id) => Some(id),
             CommittedKey::Config(config, _)
             | CommittedKey::FormerConfig(config, _)
             | CommittedKey::AppliedConfig(config) => Some(&config.namespace),
@@ -238,6 +243,7 @@ impl CommittedValue {
                 CommittedKey::Maintenance(maintenance.host.clone())
             }
             CommittedValue::Namespace(namespace) => CommittedKey::Namespace(namespace.id.clone()),
+            CommittedValue::SealedHistory(id, _) => CommittedKey::SealedHistory(id.clone()),
             CommittedValue::Switch(switch) => CommittedKey::Switch(switch.name.clone()),
             CommittedValue::User(user) => CommittedKey::User(user.name.clone()),
             CommittedValue::RoleMember(member) => CommittedKey::RoleMember(member.clone()),

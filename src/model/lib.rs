@@ -61,6 +61,7 @@ mod raft_role;
 mod raft_status;
 mod sdk;
 mod secret;
+mod secret_recipients;
 mod service_metadata;
 mod shell;
 mod steady;
@@ -127,6 +128,7 @@ pub use raft_role::RaftRole;
 pub use raft_status::{ProblemKind, RaftPart};
 pub use sdk::{MoveMethod, Sdk, SdkProfile};
 pub use secret::{MASK, Secret};
+pub use secret_recipients::{SecretRecipientError, SecretRecipients};
 pub use service_metadata::{
     Address, Amended, AmendedMetadata, Amendment, ClusterMetadata, HealthChecker, Override,
     Selector, ServiceMetadata,

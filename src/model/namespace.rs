@@ -21,6 +21,7 @@ pub enum NamespaceOperation {
     Create(Namespace),
     /// Changes name and description, if the namespace exists.
     Update(Namespace),
-    /// Removes one, if it exists. Its services stay.
+    /// Removes one, if it exists. Its services and configs stay. Without configs, its history is
+    /// sealed.
     Delete(CompactString),
 }

@@ -218,12 +218,20 @@ impl Instance {
 }
 
 impl ClusterMetadata {
+    /// Whether a persistent instance must not get the secrets of the check.
+    pub fn withholds_secrets_from(&self, instance: &Instance) -> bool {
+        let recipients = self.secret_recipients.as_ref();
+        recipients.is_some_and(|recipients| !recipients.includes(&instance.ip, instance.port))
+    }
+
     /// The probe for an instance of this cluster: the cluster's checker for a persistent instance,
     /// and the instance's own for an ephemeral one. `None` if it has none, if the cluster's checks
     /// are off, or if the IP is empty or the port to check is 0.
     pub fn probe(&self, instance: &Instance, is_persistent: bool) -> Option<Probe> {
         let checker = match &self.checker {
             HealthChecker::None => None,
+            // A request without its secrets could fail for that reason alone.
+            _ if is_persistent && self.withholds_secrets_from(instance) => Some(HealthChecker::Tcp),
             checker if is_persistent => Some(checker.clone()),
             _ => instance.own_probe(),
         };

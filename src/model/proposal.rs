@@ -75,6 +75,9 @@ pub struct Command {
     /// then, only the total.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restore: bool,
+    /// Whether a user who may not read the secrets of health checks changes a persistent instance.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restricted: bool,
 }
 
 impl Command {
@@ -102,6 +105,7 @@ impl From<Proposal> for Command {
             audit: None,
             limits: None,
             is_restore: false,
+            is_restricted: false,
         }
     }
 }

@@ -4,7 +4,7 @@
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
 
-use crate::{HostPort, Metadata, ProbeTiming, Secret, SteadyTime};
+use crate::{HostPort, Metadata, ProbeTiming, Secret, SecretRecipients, SteadyTime};
 
 /// Settings of a service.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -64,6 +64,10 @@ pub struct ClusterMetadata {
     #[serde(rename = "pace")]
     #[serde(default, skip_serializing_if = "ProbeTiming::is_default")]
     pub timing: ProbeTiming,
+    /// The instances that get the secrets of the check. `None` stands for all, and in a proposal
+    /// for no change.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_recipients: Option<SecretRecipients>,
 }
 
 impl Default for ClusterMetadata {
@@ -74,6 +78,7 @@ impl Default for ClusterMetadata {
             use_instance_port: true,
             metadata: Metadata::default(),
             timing: ProbeTiming::default(),
+            secret_recipients: None,
         }
     }
 }

@@ -58,8 +58,12 @@ fn missing_release(key: &Authorized<ConfigKey>, gray: &str) -> ApiError {
 }
 
 /// Finds a version in the history of a config. Fails with status 404 if there is none.
-fn find_revision(api: &Api, key: &Authorized<ConfigKey>, revision: u64) -> ApiResult<Config> {
-    for (config, _) in api.configs().versions(key)? {
+fn find_revision(
+    context: &Context,
+    key: &Authorized<ConfigKey>,
+    revision: u64,
+) -> ApiResult<Config> {
+    for (config, _) in context.api.configs().versions(&context.principal, key)? {
         if config.revision == revision {
             return Ok(config);
         }
@@ -155,7 +159,7 @@ pub(crate) async fn get(
 ) -> ApiResult<ConfigDocument> {
     let key = resolve::config(context, &params.config).await?;
     let config = match params.revision.parse()? {
-        Some(revision) => find_revision(&context.api, &key, revision)?,
+        Some(revision) => find_revision(context, &key, revision)?,
         None => find_current(&context.api, &key, &params.gray)?,
     };
     Ok(ConfigDocument {
@@ -171,8 +175,10 @@ pub(crate) async fn history(
     params: ConfigParams,
 ) -> ApiResult<ConfigVersionList> {
     let key = resolve::config(context, &params.config).await?;
-    let history = context.api.configs().versions(&key)?;
+    let history = context.api.configs().versions(&context.principal, &key)?;
+    let configs = context.api.reader(&key).committed_configs()?;
     let versions = history.into_iter().map(|(config, end)| HistoricalVersion {
+        sealed: configs.is_sealed(&config),
         version: (&config).into(),
         current: end.is_none(),
         removal: end.filter(|end| end.is_removal).map(|end| ConfigRemoval {
@@ -181,7 +187,6 @@ pub(crate) async fn history(
         }),
     });
 
-    let configs = context.api.reader(&key).committed_configs()?;
     let applied = configs.last_applied(&key);
     Ok(ConfigVersionList {
         versions: versions.collect(),
@@ -264,7 +269,7 @@ async fn merge_draft(
 
     // There is nothing to merge if the config was removed or created, or if the base is too old.
     if let Some(current) = current
-        && let Ok(base) = find_revision(api, key, base)
+        && let Ok(base) = find_revision(context, key, base)
     {
         let draft = request.content.clone();
         let merging = api.work_on_configs(principal, move || {
@@ -443,7 +448,7 @@ pub(crate) async fn restore(
 ) -> ApiResult<Prepared<'_, RestoreConfigResponse>> {
     let key = resolve::config(context, &request.config).await?;
     let revision = request.revision;
-    let former = find_revision(&context.api, &key, revision)?;
+    let former = find_revision(context, &key, revision)?;
     if former.audience != Audience::All {
         return Err(bad_request(format!(
             "revision {revision} is of a gray release; start a new one with its content"
@@ -563,7 +568,7 @@ pub(crate) async fn remove(
     let existed = context
         .api
         .configs()
-        .versions(&key)?
+        .versions(&context.principal, &key)?
         .iter()
         .any(|(config, end)| {
             let is_current = end.is_none();

@@ -85,14 +85,21 @@ pub(crate) async fn create(
 }
 
 /// `DELETE /roster/v1/namespaces?id=`: removes an unused namespace without configs and instances,
-/// together with its empty services. Any other would go on to exist, without its name.
+/// together with its empty services and the permissions that name it. Any other would go on to exist, without its name.
 pub(crate) async fn remove(
     context: &Context,
     params: DeleteNamespaceParams,
 ) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let id = not_blank("id", params.id.required()?)?;
     context.api.group.catch_up().await?;
-    let id = resolve::namespace(context, id).await?;
+
+    // Permissions may be all that is left of a namespace.
+    let permission_removals = context.api.permission_removals(id);
+    let id = if permission_removals.is_empty() {
+        resolve::namespace(context, id).await?
+    } else {
+        id.into()
+    };
     if id == DEFAULT_NAMESPACE {
         return Err(ApiError::conflict(ErrorCode::Conflict)
             .because("the default namespace cannot be removed"));
@@ -102,22 +109,26 @@ pub(crate) async fn remove(
     if context.api.is_namespace_in_use(&id).await? {
         return Err(ApiError::conflict(ErrorCode::NamespaceInUse).with("namespace", id));
     }
-    if services.is_empty() && !context.reader()?.namespaces()?.contains_key(&id) {
-        // Only a permission of the sender names it.
+    let is_created = context.reader()?.namespaces()?.contains_key(&id);
+    if !is_created && services.is_empty() && permission_removals.is_empty() {
+        // Only the settings of single sign-on name it.
         return Err(ApiError::not_found(ErrorCode::NamespaceNotFound).with("namespace", id));
     }
 
-    // Each service is a change of its own, so the plan and the audit trail show its settings.
+    // Each service and each permission is a change of its own, so the plan and the audit trail show
+    // it.
+    let service_count = services.len();
     let mut proposals = Vec::new();
     for service in services {
         proposals.push(Proposal::Metadata(MetadataOperation::Remove { service }));
     }
+    proposals.extend(permission_removals);
     proposals.push(Proposal::Namespace(NamespaceOperation::Delete(id)));
     Ok(Prepared::new(proposals, move |mut proposals| async move {
-        // The namespace goes last, so that it stays if an instance has registered meanwhile.
-        let namespace = Vec::from_iter(proposals.pop());
+        // The services go first, so that the rest stays if an instance has registered meanwhile.
+        let rest = proposals.split_off(service_count);
         remove_services(context, proposals).await?;
-        propose_all(context, namespace).await?;
+        propose_all(context, rest).await?;
         Ok(CHANGED)
     }))
 }

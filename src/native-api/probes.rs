@@ -6,7 +6,7 @@ use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_model::{
     ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MASK, MetadataOperation, ParamName,
-    ProbeTiming, Proposal, check_param,
+    ProbeTiming, Proposal, SecretRecipients, check_param,
 };
 use roster_runtime::probe::parse_header;
 use roster_schema::{
@@ -36,14 +36,16 @@ pub(crate) async fn show(
     let service = resolve::service(context, &params.service).await?;
     let cluster = cluster_name(&params.cluster)?;
     resolve::cluster(context, &service, &cluster)?;
-    let settings = match context.api.service(&service)? {
-        Some((_, view)) if view.listed => view.settings(&cluster),
+    let view = match context.api.service(&service)? {
+        Some((_, view)) if view.listed => view,
         _ => {
             return Err(ApiError::not_found(ErrorCode::ServiceNotFound)
                 .with("service", service.full_name()));
         }
     };
 
+    let settings = view.settings(&cluster);
+    let recipients = view.secret_recipients(&cluster);
     let checker = describe_checker(
         &settings.checker,
         settings.timing,
@@ -58,6 +60,7 @@ pub(crate) async fn show(
         cluster,
         checker,
         port,
+        secret_recipients: recipients.map(|recipients| recipients.entries().cloned().collect()),
     })
 }
 
@@ -70,6 +73,15 @@ pub(crate) async fn change(
     let service = resolve::service(context, &request.service).await?;
     let cluster = cluster_name(request.cluster.as_deref().unwrap_or_default())?;
     let (checker, timing) = parse_checker(&request.checker)?;
+    let secret_recipients = match &request.secret_recipients {
+        Some(_) if !checker.has_secrets() => {
+            return Err(bad_request(
+                "this check has no secrets, so it cannot have recipients for them",
+            ));
+        }
+        Some(entries) => Some(SecretRecipients::parse(entries).map_err(bad_request)?),
+        None => None,
+    };
     resolve::cluster(context, &service, &cluster)?;
 
     // Ephemeral instances are never probed, so the check would have no effect.
@@ -87,6 +99,7 @@ pub(crate) async fn change(
     let metadata = ClusterMetadata {
         checker,
         timing,
+        secret_recipients,
         check_port: request.port.unwrap_or(defaults.check_port),
         use_instance_port: request.port.is_none(),
         ..defaults

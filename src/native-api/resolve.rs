@@ -773,11 +773,19 @@ pub(crate) async fn authorize_config(
 }
 
 async fn require_config(context: &Context, key: &Authorized<ConfigKey>) -> ApiResult<()> {
-    if context.api.configs().has_versions(key)? {
+    if context
+        .api
+        .configs()
+        .has_versions(&context.principal, key)?
+    {
         return Ok(());
     }
     confirm_absence(context).await?;
-    if context.api.configs().has_versions(key)? {
+    if context
+        .api
+        .configs()
+        .has_versions(&context.principal, key)?
+    {
         return Ok(());
     }
     namespace(context, &key.namespace).await?;
@@ -820,7 +828,7 @@ pub(crate) async fn known_config(
 ) -> ApiResult<Authorized<ConfigKey>> {
     let api = &context.api;
     let key = authorize_config(context, names).await?;
-    if !api.configs().has_versions(&key)?
+    if !api.configs().has_versions(&context.principal, &key)?
         && api
             .configs()
             .config_listeners(&key)
@@ -840,7 +848,10 @@ pub(crate) async fn new_config(
 ) -> ApiResult<Authorized<ConfigKey>> {
     let key = authorize_config(context, names).await?;
     namespace(context, &key.namespace).await?;
-    if !context.api.configs().has_versions(&key)?
+    if !context
+        .api
+        .configs()
+        .has_versions(&context.principal, &key)?
         && let Err(error) = check_new_name(context, &key.id, config_name(&key)).await
         && !is_awaited(context, &key).await?
     {

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use roster_auth::Principal;
-use roster_model::{DEFAULT_NAMESPACE, Namespace, ResourceKind};
+use roster_model::{AccessOperation, DEFAULT_NAMESPACE, Namespace, Proposal, ResourceKind};
 
 use crate::{Ops, OpsError};
 
@@ -41,5 +41,20 @@ impl Ops {
                 || principal.may_read_some(ResourceKind::Configs, Some(id))
         });
         Ok(namespaces)
+    }
+
+    /// The changes that end the permissions which name a namespace, so that they do not apply to a
+    /// later one with its id. Permissions with a wildcard for the namespace stay.
+    pub fn permission_removals(&self, id: &str) -> Vec<Proposal> {
+        let rules = self.authorizer.rules();
+        rules
+            .permissions()
+            .filter(|permission| {
+                id != DEFAULT_NAMESPACE && permission.resource.namespace() == Some(id)
+            })
+            .map(|permission| {
+                Proposal::Access(AccessOperation::RemovePermission(permission.clone()))
+            })
+            .collect()
     }
 }

@@ -4,7 +4,7 @@
 use std::{borrow::Borrow, sync::Arc};
 
 use compact_str::CompactString;
-use roster_auth::Authorized;
+use roster_auth::{Authorized, Principal};
 use roster_engine::{
     acl::{AccessTarget, Protected, ResourcePath},
     configs::Configs,
@@ -200,6 +200,13 @@ impl Ops {
     /// may lack committed data.
     pub(super) fn all_configs(&self) -> Result<Configs, NodeError> {
         self.unchecked().committed_configs()
+    }
+
+    /// Like [`Ops::all_configs`]. For an admin it includes the history of deleted namespaces.
+    pub(super) fn configs_for(&self, principal: &Principal) -> Result<Configs, NodeError> {
+        Ok(self
+            .all_configs()?
+            .with_sealed_history(principal.is_admin()))
     }
 
     /// The namespaces that operators have created.

@@ -9,8 +9,8 @@ use roster_auth::{AuthError, Writer};
 use roster_cluster::raft::GroupError;
 use roster_engine::import::copy::proposal_for;
 use roster_model::{
-    Audience, CommittedValue, ConfigOperation, HostPort, Override, Precondition, Proposal,
-    ServiceKey,
+    Audience, ClusterMetadata, CommittedValue, ConfigOperation, HostPort, Override, Precondition,
+    Proposal, ServiceKey,
 };
 use roster_schema::{PlanAction, PlannedChange, RestoreAction, RestoredValue, StepPlan};
 
@@ -218,6 +218,18 @@ fn is_same(one: &CommittedValue, other: &CommittedValue) -> bool {
                 metadata: other, ..
             },
         ) => one == other,
+        // A backup without recipients keeps the stored ones.
+        (
+            CommittedValue::Cluster { metadata: one, .. },
+            CommittedValue::Cluster {
+                metadata: other, ..
+            },
+        ) if other.secret_recipients.is_none() => {
+            *one == ClusterMetadata {
+                secret_recipients: one.secret_recipients.clone(),
+                ..other.clone()
+            }
+        }
         _ => one == other,
     }
 }

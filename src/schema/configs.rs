@@ -228,6 +228,9 @@ pub struct HistoricalVersion {
     /// Set if the version ended because the config or the gray release was removed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removal: Option<ConfigRemoval>,
+    /// Whether the version belongs to a deleted namespace with the same ID. Only admins get these.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sealed: bool,
 }
 
 /// The removal of a config or of a gray release.

@@ -114,6 +114,8 @@ pub enum FindingKind {
     Rejected,
     /// Clients listen to a config that was removed.
     RemovedConfigInUse,
+    /// An instance only gets a TCP check, because it may not get the secrets of its own check.
+    SecretWithheld,
     /// Tokens for other applications may be valid for Roster too.
     SharedAudience,
     /// A node serves persistent data that may be old.

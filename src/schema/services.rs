@@ -270,6 +270,9 @@ pub struct ClusterHealthCheck {
     pub checker: HealthCheckSettings,
     /// The port that is checked. Null if it is the port of each instance.
     pub port: Option<u16>,
+    /// The instances and networks that get the secrets of the check. Missing if it has none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_recipients: Option<Vec<CompactString>>,
 }
 
 /// Replaces the health check of one cluster of a service.
@@ -289,6 +292,11 @@ pub struct HealthCheckRequest {
     /// The port to check. Default: the port of each instance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub port: Option<u16>,
+    /// The instances (`host:port`) and networks (CIDR) that get the secrets of the check: its
+    /// password, headers and query string. Other instances get a TCP check. Default: the current
+    /// recipients, or all current instances if the check had no secrets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secret_recipients: Option<Vec<CompactString>>,
 }
 
 /// The subscribers of a service on all nodes.

@@ -93,6 +93,7 @@ fn cluster(checker: HealthChecker) -> ClusterMetadata {
         use_instance_port: false,
         metadata: labels(),
         timing: ProbeTiming::default(),
+        secret_recipients: None,
     }
 }
 
@@ -532,6 +533,16 @@ fn things() -> Vec<CommittedValue> {
         },
         ..AuditRecord::default()
     })));
+    things.push(CommittedValue::SealedHistory("dev".into(), 9));
+    let recipients = ["10.0.0.0/24", "10.0.1.5:80"].map(Into::into);
+    things.push(CommittedValue::Cluster {
+        service: service(),
+        cluster: "c".into(),
+        metadata: ClusterMetadata {
+            secret_recipients: roster_model::SecretRecipients::parse(&recipients).ok(),
+            ..ClusterMetadata::default()
+        },
+    });
     things
 }
 

@@ -350,7 +350,8 @@ impl ConfigArgs {
     /// deleted config, its last revision and an empty MD5.
     async fn previous_revision(&self) -> anyhow::Result<(u64, CompactString)> {
         let mut versions = read_history(&self.target, self.reference()).await?.versions;
-        versions.retain(|entry| entry.version.gray.is_empty());
+        // A version of a deleted namespace may be another team's, so it must be named.
+        versions.retain(|entry| entry.version.gray.is_empty() && !entry.sealed);
 
         let current = versions.iter().find(|entry| entry.current);
         let md5 = current
@@ -773,7 +774,7 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
         } else {
             format!("{} {}", version.gray, version.gray_clients())
         };
-        let state = match &entry.removal {
+        let mut state = match &entry.removal {
             Some(removal) => format!(
                 "removed {} by {} {} {}",
                 moment(removal.at),
@@ -784,6 +785,9 @@ async fn history(config: &ConfigArgs) -> anyhow::Result<ExitCode> {
             None if entry.current => "current".into(),
             None => String::new(),
         };
+        if entry.sealed {
+            state.insert_str(0, "(deleted namespace) ");
+        }
 
         let mut cells = version_cells(version);
         cells.extend(row(&[

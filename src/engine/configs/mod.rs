@@ -20,6 +20,8 @@ use crate::namespace_counts::NamespaceCounts;
 const INDEXED_CHANGES: usize = 10_000;
 
 /// All configs and their former versions. A copy shares its data.
+///
+/// The history of deleted namespaces is hidden, unless [`Configs::with_sealed_history`] reveals it.
 #[derive(Clone, Debug)]
 pub struct Configs {
     pub(crate) quotas: Arc<NamespaceQuotas>,
@@ -35,6 +37,9 @@ pub struct Configs {
     gray: OrdMap<(ConfigKey, CompactString), Arc<Config>>,
     /// By the revision of the change that ended them.
     former: OrdMap<(ConfigKey, u64), Arc<FormerConfig>>,
+    /// For each namespace with sealed versions, a revision before which they all have ended.
+    sealed_before: OrdMap<CompactString, u64>,
+    shows_sealed: bool,
     /// What the last apply wrote to each config.
     applied: OrdMap<ConfigKey, Arc<AppliedConfig>>,
     /// The configs of the newest changes, by the wall time and the revision of the change.
@@ -66,6 +71,8 @@ impl Configs {
             quota_usage: NamespaceCounts::default(),
             gray: OrdMap::default(),
             former: OrdMap::default(),
+            sealed_before: OrdMap::default(),
+            shows_sealed: false,
             applied: OrdMap::default(),
             by_change_time: OrdMap::default(),
             bytes: 0,
@@ -97,6 +104,14 @@ impl Configs {
             }
             CommittedChange::Gone(CommittedKey::FormerConfig(key, until)) => {
                 self.former.remove(&(key.clone(), *until));
+                Some(ConfigChange::Unnoticed)
+            }
+            CommittedChange::Put(CommittedValue::SealedHistory(namespace, revision)) => {
+                self.sealed_before.insert(namespace.clone(), *revision);
+                Some(ConfigChange::Unnoticed)
+            }
+            CommittedChange::Gone(CommittedKey::SealedHistory(namespace)) => {
+                self.sealed_before.remove(namespace);
                 Some(ConfigChange::Unnoticed)
             }
 
@@ -317,6 +332,41 @@ impl Configs {
         })
     }
 
+    /// Includes the history of deleted namespaces if `is_admin`.
+    #[must_use]
+    pub fn with_sealed_history(self, is_admin: bool) -> Self {
+        Self {
+            shows_sealed: is_admin,
+            ..self
+        }
+    }
+
+    /// Whether a version belongs to a deleted namespace, whose id may be in use again.
+    pub fn is_sealed(&self, version: &Config) -> bool {
+        version.revision < self.seal_of(&version.key.namespace)
+    }
+
+    /// Whether the change with this revision in a namespace is sealed, and not revealed.
+    pub fn hides(&self, namespace: &str, revision: u64) -> bool {
+        !self.shows_sealed && revision < self.seal_of(namespace)
+    }
+
+    fn seal_of(&self, namespace: &str) -> u64 {
+        self.sealed_before.get(namespace).copied().unwrap_or(0)
+    }
+
+    /// The former versions from `first` on that are not hidden, while `belongs` holds for their
+    /// configs.
+    fn former_from(
+        &self,
+        first: ConfigKey,
+        belongs: impl Fn(&ConfigKey) -> bool,
+    ) -> impl Iterator<Item = &FormerConfig> {
+        let all = self.former.range((first, 0)..).map(|(_, former)| &**former);
+        all.take_while(move |former| belongs(&former.config.key))
+            .filter(|former| !self.hides(&former.config.key.namespace, former.config.revision))
+    }
+
     /// All versions of a config and of its gray releases, the newest first, each with the change
     /// that ended it (`None` for a current version). A removed config still has its former
     /// versions.
@@ -326,11 +376,9 @@ impl Configs {
             .into_iter()
             .chain(self.gray_releases(key))
             .map(|config| (config, None));
-        let former = self
-            .former
-            .range((key.clone(), 0)..=(key.clone(), u64::MAX));
+        let former = self.former_from(key.clone(), |other| other == key);
         let mut all: Vec<_> = current
-            .chain(former.map(|(_, former)| (&former.config, Some(&former.end))))
+            .chain(former.map(|former| (&former.config, Some(&former.end))))
             .collect();
         all.sort_by_key(|(config, _)| Reverse(config.revision));
         all
@@ -338,24 +386,22 @@ impl Configs {
 
     /// The former versions in a namespace, in the order of their names and revisions.
     pub fn former_in<'a>(&'a self, namespace: &'a str) -> impl Iterator<Item = &'a FormerConfig> {
-        let all = self
-            .former
-            .range((ConfigKey::first(namespace), 0)..)
-            .map(|(_, former)| &**former);
-        all.take_while(move |former| former.config.key.namespace == namespace)
+        self.former_from(ConfigKey::first(namespace), move |key| {
+            key.namespace == namespace
+        })
     }
 
     /// The last version of each config that was removed, as far as the history has it.
     pub fn removed(&self) -> BTreeMap<&ConfigKey, &FormerConfig> {
         let mut removed = BTreeMap::new();
-        for former in self.former.values() {
-            let FormerConfig { config, end } = &**former;
+        for former in self.former_from(ConfigKey::first(""), |_| true) {
+            let FormerConfig { config, end } = former;
             if end.is_removal
                 && config.audience == Audience::All
                 && !self.current.contains_key(&config.key)
             {
                 // The versions of a config are in their order, so the last one stays.
-                removed.insert(&config.key, &**former);
+                removed.insert(&config.key, former);
             }
         }
         removed

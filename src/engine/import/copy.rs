@@ -44,6 +44,7 @@ pub fn digest(value: &CommittedValue) -> Option<u64> {
         CommittedValue::Cluster { metadata, .. } => {
             let metadata = ClusterMetadata {
                 timing: ProbeTiming::default(),
+                secret_recipients: None,
                 ..metadata.clone()
             };
             if metadata == ClusterMetadata::default() {

@@ -25,6 +25,7 @@ pub(super) fn check_command(
     registry: &Registry,
 ) -> Result<bool, RegistryError> {
     // A member with an older release could not decode a newer data format.
+    command.is_restricted &= version >= ClusterVersion(6);
     let change = &command.change;
     let description = Description::of(change);
     if description.since > version {

@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use roster_model::{
     Address, ClientId, ClusterMetadata, EventKind, Fingerprint, HealthChecker, HealthStatus,
-    Instance, InstanceHealth, Probe, ProbeTiming, PublicationId, ServiceKey,
+    Instance, InstanceHealth, Probe, ProbeTiming, PublicationId, SecretRecipients, ServiceKey,
 };
 
 use crate::{
@@ -167,8 +167,38 @@ impl ServiceView {
         clusters.map(|(name, settings)| (name.as_str(), &**settings))
     }
 
+    /// The instances that get the secrets of a cluster's check. `None` if it has no secrets.
+    pub fn secret_recipients(&self, cluster: &str) -> Option<SecretRecipients> {
+        let settings = self
+            .cluster(cluster)
+            .filter(|set| set.checker.has_secrets())?;
+        if settings.secret_recipients.is_some() {
+            return settings.secret_recipients.clone();
+        }
+
+        let mut recipients = SecretRecipients::default();
+        for (client, instance) in self.visible() {
+            if client.is_persistent() && instance.cluster == cluster {
+                recipients.insert(&instance.ip, instance.port);
+            }
+        }
+        Some(recipients)
+    }
+
+    /// The persistent instances from which their check withholds its secrets.
+    pub fn without_secrets(&self) -> impl Iterator<Item = Address> {
+        let mut clusters = self.configured_clusters();
+        let has_recipients = clusters.any(|(_, set)| set.secret_recipients.is_some());
+        let instances = has_recipients.then(|| self.visible()).into_iter().flatten();
+        instances.filter_map(|(client, instance)| {
+            let settings = self.cluster(&instance.cluster)?;
+            let is_withheld = client.is_persistent() && settings.withholds_secrets_from(&instance);
+            is_withheld.then(|| address(&instance))
+        })
+    }
+
     /// What operators set on a cluster of this service. `None` if they set nothing.
-    fn cluster(&self, name: &str) -> Option<&ClusterMetadata> {
+    pub fn cluster(&self, name: &str) -> Option<&ClusterMetadata> {
         self.record.as_ref()?.clusters.get(name).map(|set| &**set)
     }
 }

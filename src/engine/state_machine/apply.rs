@@ -58,6 +58,7 @@ impl State {
             pairs: Vec::new(),
             limits: command.limits,
             is_restore: command.is_restore,
+            is_restricted: command.is_restricted,
             undo: Vec::new(),
             rejection: None,
         };
@@ -119,7 +120,9 @@ pub(super) struct Edit<'a> {
     /// The limits that the proposal has brought along, if any.
     limits: Option<StorageLimits>,
     /// Whether only the total limits the proposal.
-    is_restore: bool,
+    pub(super) is_restore: bool,
+    /// See [`Command::is_restricted`].
+    pub(super) is_restricted: bool,
     /// Under limits: each changed key with the encoding of its earlier value, the oldest first.
     undo: Vec<(CommittedKey, Option<Bytes>)>,
     /// The limit that a value has exceeded. Then no further values are stored.
@@ -191,6 +194,7 @@ impl Edit<'_> {
     fn apply_instance(&mut self, operation: PersistentOperation) -> Outcome {
         match operation {
             PersistentOperation::Register { service, instance } => {
+                self.review_recipients_for_registration(&service, &instance);
                 // An instance that registers again has restarted, so its drain ends.
                 self.remove(CommittedKey::Drained(service.clone(), address(&instance)));
                 self.put(CommittedValue::Instance { service, instance });
@@ -203,6 +207,7 @@ impl Edit<'_> {
                     return Outcome::Deregistered(false);
                 };
 
+                self.review_recipients_for_deregistration(&service, &instance);
                 let address = Address {
                     ip,
                     port,
@@ -319,8 +324,9 @@ impl Edit<'_> {
         &mut self,
         service: ServiceKey,
         cluster: CompactString,
-        metadata: ClusterMetadata,
+        mut metadata: ClusterMetadata,
     ) {
+        self.keep_recipients(&service, &cluster, &mut metadata);
         self.put(CommittedValue::Cluster {
             service,
             cluster,
@@ -345,7 +351,7 @@ impl Edit<'_> {
     }
 
     /// The stored settings of a cluster of a service, or the defaults.
-    fn cluster(&self, service: &ServiceKey, cluster: &CompactString) -> ClusterMetadata {
+    pub(super) fn cluster(&self, service: &ServiceKey, cluster: &CompactString) -> ClusterMetadata {
         match self
             .state
             .get(&CommittedKey::Cluster(service.clone(), cluster.clone()))
@@ -418,6 +424,7 @@ impl Edit<'_> {
                 if self.state.count_namespaces() >= limits::NAMESPACES {
                     return Outcome::Rejected(RegistryError::TooManyNamespaces(limits::NAMESPACES));
                 }
+                self.seal_history(&namespace.id);
                 self.put(CommittedValue::Namespace(namespace));
             }
             NamespaceOperation::Update(namespace) => {
@@ -428,6 +435,7 @@ impl Edit<'_> {
             }
             NamespaceOperation::Delete(id) => {
                 self.forget_removed_configs(&id);
+                self.seal_history(&id);
                 self.remove(CommittedKey::Namespace(id));
             }
         }
@@ -466,6 +474,17 @@ impl Edit<'_> {
             Ok(_) => {}
             Err(rejection) => self.rejection = Some(rejection),
         }
+    }
+
+    /// Like [`Self::put`], for a value that no limit may reject.
+    pub(super) fn put_beyond_limits(&mut self, value: CommittedValue) {
+        let key = value.key();
+        let earlier = self.state.encoded(&key);
+        self.undo.push((key, earlier));
+
+        let limits = self.limits.take();
+        self.put(value);
+        self.limits = limits;
     }
 
     /// Like [`Self::insert_within`], but a repair goes to the reserve if its namespace is full.

@@ -3,8 +3,8 @@
 use compact_str::CompactString;
 use roster_model::{
     AppliedConfig, AppliedOrigin, ChangedBy, CommittedKey, CommittedValue, Config, ConfigError,
-    ConfigKey, ConfigOperation, FormerConfig, Outcome, Precondition, VersionEnd, WriteMode,
-    is_apply_conflict, limits,
+    ConfigKey, ConfigOperation, DEFAULT_NAMESPACE, FormerConfig, Outcome, Precondition, VersionEnd,
+    WriteMode, is_apply_conflict, limits,
 };
 
 use crate::state_machine::{apply::Edit, history::HistoryId, rules::Rules};
@@ -223,6 +223,26 @@ impl Edit<'_> {
         }
     }
 
+    /// Reserves the history of a namespace for admins, when it is deleted or created. While it has
+    /// configs, it is still the same namespace.
+    pub(super) fn seal_history(&mut self, namespace: &str) {
+        match self.rules {
+            Rules::Format6 | Rules::Version5 => return,
+            Rules::Version6 => {}
+        }
+
+        let first = CommittedKey::Config(ConfigKey::first(namespace), CompactString::default());
+        let first_config = self.state.keys_of_kind_from(first).next();
+        let has_configs = first_config.and_then(CommittedKey::namespace) == Some(namespace);
+        if !has_configs
+            && namespace != DEFAULT_NAMESPACE
+            && self.state.former.has_namespace(namespace)
+        {
+            let revision = self.next_revision();
+            self.put(CommittedValue::SealedHistory(namespace.into(), revision));
+        }
+    }
+
     /// Gives a new version of a config its revision, and what it inherits from the previous one.
     fn complete_version(&self, config: &mut Config, previous: Option<&Config>) {
         config.revision = self.next_revision();
@@ -402,5 +422,10 @@ impl Edit<'_> {
             ConfigKey::clone(&history.key),
             oldest,
         ));
+
+        let namespace = &history.key.namespace;
+        if !self.state.former.has_namespace(namespace) {
+            self.remove(CommittedKey::SealedHistory(namespace.clone()));
+        }
     }
 }

@@ -269,6 +269,11 @@ impl FormerConfigs {
         removed.versions + replaced.versions
     }
 
+    /// Whether a namespace has a former version.
+    pub(super) fn has_namespace(&self, namespace: &str) -> bool {
+        self.all.namespaces.bytes.get(namespace) > 0
+    }
+
     /// Notes whether a namespace is deleted. Call it whenever that or its versions have changed.
     pub(super) fn set_deleted(&mut self, namespace: &str, is_deleted: bool) {
         if self.deleted.contains_key(namespace)

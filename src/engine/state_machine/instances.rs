@@ -92,6 +92,12 @@ impl PersistentInstances {
         )
     }
 
+    /// The persistent instances of a service.
+    pub(super) fn of_service(&self, service: &ServiceKey) -> impl Iterator<Item = &Instance> {
+        let stored = self.services.get(service).into_iter().flatten();
+        stored.map(StoredInstance::instance)
+    }
+
     /// Copies of all persistent instances, sorted by service, IP and port.
     pub(super) fn values(&self) -> impl Iterator<Item = CommittedValue> {
         self.services

@@ -22,6 +22,7 @@ mod history;
 mod instances;
 mod origins;
 mod rules;
+mod secret_recipients;
 mod state;
 mod storage;
 #[cfg(test)]

@@ -30,7 +30,8 @@ pub(super) enum Rules {
     /// pool evict from their largest owner.
     Version5,
     /// A publish keeps the description. Deleted namespaces and users are evicted first, and the
-    /// previous version of a config last.
+    /// previous version of a config last. The history of a deleted namespace is sealed, and only
+    /// admins choose who gets the secrets of a health check.
     Version6,
 }
 

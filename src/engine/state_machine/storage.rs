@@ -8,7 +8,7 @@
 use roster_model::{
     ClusterMetadata, CommittedKey, CommittedValue, Config, Instance, InstanceId, Metadata,
     MetadataOperation, NamespaceQuotas, PersistentOperation, Proposal, RemovalRecord,
-    ServiceMetadata, StorageError, StorageLimits, StorageScope, limits,
+    SecretRecipients, ServiceMetadata, StorageError, StorageLimits, StorageScope, limits,
 };
 use roster_wire::raft::encode;
 
@@ -79,6 +79,7 @@ impl<'a> Account<'a> {
             CommittedKey::Maintenance(host) => Self::Repairs(&host.namespace),
             CommittedKey::ExternalLogouts(_) => Self::Logouts,
             CommittedKey::FormerConfig(..)
+            | CommittedKey::SealedHistory(_)
             | CommittedKey::AuditRecord(_)
             | CommittedKey::AuditHorizon => Self::History,
         }
@@ -99,7 +100,10 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
             SERVICE_OVERHEAD + TEXT_COPIES * texts
         }
         CommittedValue::Cluster { metadata, .. } => {
-            let texts = metadata.metadata.kept_bytes() + metadata.checker.bytes();
+            let recipients = metadata.secret_recipients.as_ref();
+            let texts = metadata.metadata.kept_bytes()
+                + metadata.checker.bytes()
+                + recipients.map_or(0, SecretRecipients::bytes);
             SERVICE_OVERHEAD + TEXT_COPIES * texts
         }
         CommittedValue::Override { value, .. } => TEXT_COPIES * listed_bytes(&value.metadata),
@@ -130,6 +134,7 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
         | CommittedValue::LastBackup(_)
         | CommittedValue::AuditRecord(_)
         | CommittedValue::AuditHorizon(_)
+        | CommittedValue::SealedHistory(..)
         | CommittedValue::ExternalLogouts(..)
         | CommittedValue::EvictedMembers(_)
         | CommittedValue::Revocation(_) => TEXT_COPIES * value_bytes,
@@ -251,6 +256,7 @@ pub(super) fn check_size(value: &CommittedValue, value_bytes: usize) -> Result<(
         | CommittedValue::ClusterVersion(_)
         | CommittedValue::Copied(..)
         | CommittedValue::AppliedConfig(_)
+        | CommittedValue::SealedHistory(..)
         | CommittedValue::LastBackup(_)
         | CommittedValue::ExternalLogouts(..)
         | CommittedValue::Revocation(_) => limits::SMALL_VALUE_BYTES,

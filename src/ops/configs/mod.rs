@@ -19,7 +19,7 @@ pub mod syntax;
 
 use std::cmp::Reverse;
 
-use roster_auth::Authorized;
+use roster_auth::{Authorized, Principal};
 use roster_engine::node::NodeError;
 use roster_model::{ChangedBy, Config, ConfigKey, Recipient, VersionEnd};
 
@@ -98,8 +98,12 @@ impl ConfigOps<'_> {
 
     /// Whether a config exists, has a gray release, or has former versions. What was last applied
     /// to it counts as one, because that outlasts the history.
-    pub fn has_versions(self, key: &Authorized<ConfigKey>) -> Result<bool, NodeError> {
-        let configs = self.ops.all_configs()?;
+    pub fn has_versions(
+        self,
+        principal: &Principal,
+        key: &Authorized<ConfigKey>,
+    ) -> Result<bool, NodeError> {
+        let configs = self.ops.configs_for(principal)?;
         Ok(configs.get(key, "").is_some()
             || configs.last_applied(key).is_some()
             || !configs.versions(key).is_empty())
@@ -114,11 +118,12 @@ impl ConfigOps<'_> {
     /// change that replaced or removed it, or with `None` if it is current.
     pub fn versions(
         self,
+        principal: &Principal,
         key: &Authorized<ConfigKey>,
     ) -> Result<Vec<(Config, Option<VersionEnd>)>, NodeError> {
         Ok(self
             .ops
-            .all_configs()?
+            .configs_for(principal)?
             .versions(key)
             .into_iter()
             .map(|(config, end)| (config.clone(), end.cloned()))
@@ -128,12 +133,13 @@ impl ConfigOps<'_> {
     /// The changes of a config and of its gray releases, the newest first.
     pub fn config_history(
         self,
+        principal: &Principal,
         key: &Authorized<ConfigKey>,
     ) -> Result<Vec<ConfigHistoryEntry>, NodeError> {
         // A version yields up to two entries: the update or deletion that ended it, and the insert
         // if it was the first version. So the entry of an update has the content *before* it.
         let mut history = Vec::new();
-        for (config, end) in self.versions(key)? {
+        for (config, end) in self.versions(principal, key)? {
             if let Some(end) = end {
                 let kind = if end.is_removal {
                     ChangeKind::Delete

@@ -354,6 +354,7 @@ fn plan_revert(
     let mut records: Vec<_> = state
         .audit_records()
         .filter(|record| record.request.namespace.as_deref() == Some(namespace))
+        .filter(|record| !configs.hides(namespace, record.number))
         .collect();
     let scope = RequestScope::find(configs, &records, namespace, id);
     records.retain(|record| scope.has_sent(&record.request));
@@ -413,7 +414,7 @@ impl ConfigOps<'_> {
     ) -> Result<RequestRevert, OpsError> {
         // The state is read first, so that the history is not behind its audit records.
         let state = self.ops.group.state().map_err(AuthError::from)?;
-        let configs = self.ops.all_configs()?;
+        let configs = self.ops.configs_for(principal)?;
         self.ops
             .work_on_configs(principal, move || {
                 plan_revert(&configs, &state, &namespace, id, &by)

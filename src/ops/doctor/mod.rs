@@ -1,9 +1,10 @@
 //! `roster doctor`: what is wrong with the cluster and its clients, and what to do.
 //!
-//! Each node runs the diagnostics in `findings.rs` and `configs.rs`. This file merges their
+//! Each node runs the diagnostics in the other files of this folder. This file merges their
 //! results, and adds what only a comparison of nodes shows.
 
 mod access;
+mod checks;
 mod configs;
 mod findings;
 

@@ -3,6 +3,7 @@
 //! The default namespace always exists and cannot be changed. The v1 and v2 APIs return an empty id
 //! for it.
 
+use roster_engine::acl::AccessTarget;
 use roster_model as model;
 use roster_model::{
     DEFAULT_NAMESPACE, Namespace, NamespaceOperation, Proposal, check_param, limits,
@@ -222,10 +223,25 @@ fn update(call: &NacosCall<'_>, id: &Param, name: &Param) -> Result<NextStep, Na
     Ok(propose(NamespaceOperation::Update(namespace)))
 }
 
-/// Deletes the namespace in `namespaceId`. Its services and configs stay.
+/// Deletes the namespace in `namespaceId`. Its services and configs stay. The permissions that name
+/// it end with it, unless it is still in use.
 fn delete(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
-    Ok(propose(NamespaceOperation::Delete(id.into())))
+    let deletion = propose(NamespaceOperation::Delete(id.into()));
+
+    call.context.authorize(AccessTarget::Server)?;
+    let (api, writer) = (call.context.api.clone(), call.context.writer().clone());
+    let id = id.to_owned();
+    Ok(NextStep::Wait(Box::pin(async move {
+        api.group.catch_up().await?;
+        let removals = api.permission_removals(&id);
+        if !removals.is_empty() && !api.is_namespace_in_use(&id).await? {
+            for removal in removals {
+                writer.apply(removal).await?;
+            }
+        }
+        Ok(deletion)
+    })))
 }
 
 /// Builds the [`NextStep`] that proposes a change of a namespace to Raft, and then answers `true`.

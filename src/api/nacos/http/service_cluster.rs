@@ -104,6 +104,7 @@ fn update(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         use_instance_port,
         metadata: call.metadata()?,
         timing,
+        secret_recipients: None,
     };
     Ok(propose(MetadataOperation::UpdateCluster {
         service,

@@ -381,6 +381,16 @@ fn deleted_namespaces_lose_their_history_first_in_the_order_of_their_deletion() 
     let scene = after_previews(ClusterVersion::NEWEST, true);
     let kept = ["prod", "preview-0", "preview-99"].map(|id| former_versions(&scene, id));
     assert_eq!(kept, [40, 0, 4]);
+
+    // A seal goes with the last version of its namespace.
+    let is_sealed = |id: &str| {
+        let seal = CommittedKey::SealedHistory(id.into());
+        scene.machine.state.get(&seal).is_some()
+    };
+    assert_eq!(
+        ["prod", "preview-0", "preview-99"].map(is_sealed),
+        [false, false, true]
+    );
 }
 
 #[test]

@@ -286,7 +286,9 @@ impl Kind {
             CommittedValue::Permission(_) => Self::Permission,
             CommittedValue::TokenKeys(_) => Self::TokenKeys,
             CommittedValue::Config(_) => Self::Config,
-            CommittedValue::FormerConfig(_) => Self::FormerConfig,
+            CommittedValue::FormerConfig(_) | CommittedValue::SealedHistory(..) => {
+                Self::FormerConfig
+            }
             CommittedValue::AppliedConfig(_) => Self::AppliedConfig,
             CommittedValue::Drained { .. } => Self::Drained,
             CommittedValue::Maintenance(_) => Self::Maintenance,
@@ -516,6 +518,42 @@ fn an_applied_config_can_be_removed_above_the_limit() {
     };
     let key = config(TENANT, 1, "content").key;
     scene.accept(Proposal::Config(ConfigOperation::remove(key, "", by)));
+}
+
+#[test]
+fn the_recipients_of_a_secret_are_fixed_in_a_full_namespace_and_only_from_version_6() {
+    let restricted = |scene: &mut Scene, proposal: Proposal| {
+        let command = Command {
+            limits: Some(scene.quotas.storage_limits(Some(TENANT))),
+            is_restricted: true,
+            ..proposal.into()
+        };
+        scene.state.apply_without_id(command).outcome
+    };
+    let has_recipients = |scene: &Scene| {
+        scene.state.all_values().any(|value| {
+            matches!(value, CommittedValue::Cluster { metadata, .. } if metadata.secret_recipients.is_some())
+        })
+    };
+
+    for version in [5, 6] {
+        let mut scene = Scene::new(TOTAL);
+        scene.accept(Proposal::RaiseVersion(ClusterVersion(version)));
+        scene.accept(health_check(
+            roster_model::DEFAULT_CLUSTER,
+            http_checker("token:1"),
+        ));
+        let (rejected, _) = scene.fill(|port| register("orders", port, ""));
+
+        let outcome = restricted(&mut scene, register("orders", rejected, ""));
+        assert!(matches!(outcome, Outcome::Rejected(_)));
+        assert!(!has_recipients(&scene));
+
+        let outcome = restricted(&mut scene, deregister("orders", 1));
+        assert_eq!(outcome, Outcome::Deregistered(true));
+        assert_eq!(has_recipients(&scene), version == 6);
+        assert_eq!(scene.restored().levels(), scene.levels());
+    }
 }
 
 #[test]

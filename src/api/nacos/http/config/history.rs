@@ -71,7 +71,10 @@ pub(super) const BEFORE_AND_AFTER: Operation = Operation {
 /// Checks the sender's permission for the config that the request names, and returns its changes,
 /// the newest first.
 fn history(call: &NacosCall<'_>) -> Result<Vec<ConfigHistoryEntry>, NacosError> {
-    Ok(call.api.configs().config_history(&call.config_key(&[])?)?)
+    Ok(call
+        .api
+        .configs()
+        .config_history(call.principal, &call.config_key(&[])?)?)
 }
 
 /// The history entry with the revision in the parameter `nid`, if there is one.
@@ -113,7 +116,10 @@ fn before_and_after(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     };
 
     // The version that a change creates has the revision of that change. A deletion creates none.
-    let versions = call.api.configs().versions(&call.config_key(&[])?)?;
+    let versions = call
+        .api
+        .configs()
+        .versions(call.principal, &call.config_key(&[])?)?;
     let after = versions
         .iter()
         .map(|(config, _)| config)
