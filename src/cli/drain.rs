@@ -20,8 +20,10 @@ use crate::{
     wrong_names::IgnoreNotFound,
 };
 
-/// How much longer than its timeout and a chosen grace period a drain may take. The change itself
-/// needs a majority of the nodes, and the node may choose a grace period of some seconds.
+/// The longest grace period that a node chooses.
+const MAX_GRACE: Duration = Duration::from_secs(60);
+/// How much longer than its timeout and its grace period a drain may take. The change itself
+/// needs a majority of the nodes.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(30);
 
 // How long a drain waits.
@@ -30,7 +32,8 @@ pub(super) struct WaitArgs {
     /// How long to wait for subscribers to receive the change.
     #[arg(long, default_value = "60s", value_parser = humantime::parse_duration)]
     pub(super) timeout: Duration,
-    /// Additional wait for in-flight requests [default: 6s for Dubbo instances, otherwise 200ms]
+    /// Additional wait for in-flight requests [default: 36s for Spring Cloud instances, 11s during a
+    /// migration, 6s for Dubbo instances, otherwise 200ms]
     #[arg(long, value_parser = humantime::parse_duration)]
     pub(super) grace: Option<Duration>,
 }
@@ -39,7 +42,7 @@ impl WaitArgs {
     /// How long the command waits for the answer of the node.
     pub(super) fn request_timeout(&self) -> Duration {
         self.timeout
-            .saturating_add(self.grace.unwrap_or_default())
+            .saturating_add(self.grace.unwrap_or(MAX_GRACE))
             .saturating_add(TIMEOUT_MARGIN)
     }
 }
@@ -244,6 +247,11 @@ pub(super) fn describe_outcome(subject: &str, result: &DrainResponse) -> String 
     let seconds = progress.elapsed_millis as f64 / 1_000.0;
     if result.in_use_elsewhere {
         lines.push(describe_other_namespaces(subject, &result.other_services));
+    } else if result.registered_in_nacos {
+        lines.push(format!(
+            "{subject} is no longer listed here, but it is registered in Nacos, whose subscribers \
+             still get it. Disable it there too"
+        ));
     } else if !result.drained {
         lines.push(format!(
             "{subject} is no longer listed, but some clients may still use it"

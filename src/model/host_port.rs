@@ -1,6 +1,10 @@
 //! Addresses of nodes.
 
-use std::{fmt, net::IpAddr, str::FromStr};
+use std::{
+    fmt,
+    net::{IpAddr, Ipv6Addr},
+    str::FromStr,
+};
 
 use compact_str::CompactString;
 use serde::{Serialize, Serializer};
@@ -33,6 +37,19 @@ impl HostPort {
     pub fn ip(&self) -> Option<IpAddr> {
         self.host.parse().ok()
     }
+}
+
+/// The IPv6 address that an instance's host spells, with or without brackets.
+pub fn ipv6_of(host: &str) -> Option<Ipv6Addr> {
+    if !host.contains(':') {
+        return None;
+    }
+    host.trim_matches(['[', ']']).parse().ok()
+}
+
+/// Whether two instances are on the same host. Frameworks spell IPv6 addresses in different ways.
+pub fn is_same_host(one: &str, other: &str) -> bool {
+    one == other || ipv6_of(one).is_some_and(|ip| ipv6_of(other) == Some(ip))
 }
 
 impl FromStr for HostPort {

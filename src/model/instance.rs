@@ -134,6 +134,11 @@ impl InstanceId {
 }
 
 impl Instance {
+    /// Whether Spring Cloud has registered the instance.
+    pub fn is_from_spring_cloud(&self) -> bool {
+        self.metadata.get("preserved.register.source") == Some("SPRING_CLOUD")
+    }
+
     /// Where the instance runs: its label `zone`, or else its cluster. Empty if it has no such
     /// label and is in the default cluster.
     pub fn zone(&self) -> &str {

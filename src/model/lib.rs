@@ -99,7 +99,9 @@ pub use event::{Event, EventKind, InstanceDiff, MemberEvent};
 pub use eviction::{EvictedMember, EvictionOperation};
 pub use fingerprint::Fingerprint;
 pub use health_report::{HealthReport, LeaderContact, StoreState};
-pub use host_port::{GRPC_OFFSET, HostPort, HostPortError, PEER_OFFSET, numeric_order};
+pub use host_port::{
+    GRPC_OFFSET, HostPort, HostPortError, PEER_OFFSET, ipv6_of, is_same_host, numeric_order,
+};
 pub use instance::{HeartBeat, IdGeneratorError, Instance, InstanceError, InstanceId, Published};
 pub use language::{Catalog, Language};
 pub use maintenance::{HostKey, Maintenance, MaintenanceOperation};

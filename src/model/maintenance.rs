@@ -11,7 +11,7 @@ use crate::{HybridTime, Millis, Requester};
 pub struct HostKey {
     /// The id of the namespace.
     pub namespace: CompactString,
-    /// The IP address or the host name, spelled as the instances have it.
+    /// The IP address or the host name, as the operator has spelled it.
     pub ip: CompactString,
 }
 

@@ -241,9 +241,13 @@ pub(crate) async fn describe(
         && extent == Extent::Everywhere
         && context.api.drains().is_in_use(ip, port)?;
 
+    let drains = context.api.drains();
+    let registered_in_nacos = drains.is_available_in_nacos(&report.services, ip, port)?;
+
     let services = report.services.iter().map(ServiceName::from).collect();
     Ok(DrainResponse {
-        drained: report.drained && !in_use_elsewhere,
+        drained: report.drained && !in_use_elsewhere && !registered_in_nacos,
+        registered_in_nacos,
         in_use_elsewhere,
         instance_count: report.instances,
         services,

@@ -109,7 +109,7 @@ pub(crate) async fn enable(
     let maintenance = resolve::maintenance(context, &host).await?;
 
     let host_instances = context.api.drains().instances_on(&host)?;
-    let end = MaintenanceOperation::End(host.into_inner());
+    let end = MaintenanceOperation::End(maintenance.host.clone());
     let change = Change {
         proposals: vec![Proposal::Maintenance(end)],
         host_instances,

@@ -21,7 +21,7 @@ use roster_engine::{
 use roster_model::{
     ADMIN_ROLE, Action, Address, ConfigKey, DEFAULT_CLUSTER, DEFAULT_NAMESPACE, HostKey, HostPort,
     Maintenance, Millis, ParamName, Resource, ResourceKind, ServiceKey, WatchedName, check_param,
-    check_port,
+    check_port, is_same_host,
 };
 use roster_ops::{
     configs::search::ConfigFilter,
@@ -405,7 +405,7 @@ fn check_unowned(
         .values()
         .filter(|publisher| !publisher.client.id.is_address())
         .flat_map(|publisher| publisher.instances())
-        .any(|instance| instance.ip == ip && instance.port == port);
+        .any(|instance| is_same_host(&instance.ip, ip) && instance.port == port);
     if !is_owned {
         return Ok(());
     }
@@ -645,6 +645,9 @@ pub(crate) async fn namespaces_at(
 ) -> ApiResult<BTreeSet<CompactString>> {
     let principal = service_writer(context, None)?;
     check_ip(ip)?;
+    if port == Some(0) {
+        return Err(ApiError::out_of_range("port", 1, u16::MAX));
+    }
 
     context.api.group.catch_up().await?;
     let drains = context.api.drains();

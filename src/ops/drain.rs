@@ -21,7 +21,7 @@ use roster_engine::{
 };
 use roster_model::{
     Address, HostKey, HybridTime, Instance, Maintenance, MaintenanceOperation, MetadataOperation,
-    Millis, Proposal, ServiceKey,
+    Millis, Origin, Proposal, ServiceKey, is_same_host,
 };
 use roster_wire::{
     peer::{MemberState, encode_service},
@@ -48,6 +48,10 @@ const DEFAULT_GRACE: Duration = Duration::from_millis(200);
 /// The same for instances of Dubbo. A consumer acknowledges a list at once, but may apply only one
 /// list every 5 s.
 const DUBBO_GRACE: Duration = Duration::from_secs(6);
+/// The same for instances of Spring Cloud, whose load balancer caches a list for 35 s by default.
+const SPRING_CLOUD_GRACE: Duration = Duration::from_secs(36);
+/// The same during a migration. The subscribers of Nacos cannot be asked, and may poll every 10 s.
+const MIGRATION_GRACE: Duration = Duration::from_secs(11);
 /// The most clients that a response names.
 const MAX_LISTED: usize = 100;
 
@@ -430,15 +434,23 @@ impl<'a> Drains<'a> {
 
     /// The grace period for these instances if the caller has chosen none.
     fn default_grace(self, drains: &[ActiveDrain]) -> Result<Duration, NodeError> {
+        let mut grace = match self.ops.bridges.origin(Origin::NACOS) {
+            Some(_) => MIGRATION_GRACE,
+            None => DEFAULT_GRACE,
+        };
         for drain in drains {
             if let Some((_, view)) = self.ops.service(&drain.service)?
                 && let Some((_, instance)) = view.instance(&drain.address)
-                && instance.is_dubbo()
             {
-                return Ok(DUBBO_GRACE);
+                if instance.is_from_spring_cloud() {
+                    return Ok(SPRING_CLOUD_GRACE);
+                }
+                if instance.is_dubbo() {
+                    grace = grace.max(DUBBO_GRACE);
+                }
             }
         }
-        Ok(DEFAULT_GRACE)
+        Ok(grace)
     }
 
     /// The address of each registered instance of a service with this IP and port, one for each
@@ -457,7 +469,7 @@ impl<'a> Drains<'a> {
         let mut addresses = Vec::new();
         for publisher in view.publications.values() {
             for instance in publisher.instances() {
-                if instance.ip == ip && instance.port == port {
+                if is_same_host(&instance.ip, ip) && instance.port == port {
                     addresses.push((address(instance), publisher.publication.published));
                 }
             }

@@ -5,8 +5,14 @@ use std::sync::Arc;
 
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
-use roster_engine::{acl::OperationId, node::NodeError, registry::HostedService};
-use roster_model::{Address, HostKey, Maintenance, Millis, Requester, ServiceKey};
+use roster_engine::{
+    acl::OperationId,
+    node::NodeError,
+    registry::{HostedService, address},
+};
+use roster_model::{
+    Address, HostKey, HybridTime, Maintenance, Millis, Origin, Requester, ServiceKey, is_same_host,
+};
 
 use crate::drain::{Drains, drain_time};
 
@@ -29,15 +35,19 @@ impl Drains<'_> {
     ) -> Result<Maintenance, NodeError> {
         let runtime = self.ops.connections.runtime();
         let since = runtime.clock().now().wall;
-        let earlier_at = self.maintenance(host)?.map(|earlier| earlier.at);
+        // An earlier maintenance keeps its spelling of the address, so that this one replaces it.
+        let (host, earlier_at) = match self.maintenance(host)? {
+            Some(earlier) => (earlier.host.clone(), earlier.at),
+            None => (HostKey::clone(host), HybridTime::default()),
+        };
 
         Ok(Maintenance {
-            host: HostKey::clone(host),
+            host,
             reason: reason.into(),
             by,
             since,
             until: since.saturating_add(duration),
-            at: drain_time(runtime.time(), earlier_at.unwrap_or_default()),
+            at: drain_time(runtime.time(), earlier_at),
         })
     }
 
@@ -89,7 +99,7 @@ impl Drains<'_> {
         let mut namespaces = Vec::new();
         for maintenance in self.ops.unfiltered_views()?.all_maintenance() {
             let host = &maintenance.host;
-            if host.ip == ip
+            if is_same_host(&host.ip, ip)
                 && principal
                     .filter(OperationId::DrainHost, host.clone())
                     .is_some()
@@ -105,6 +115,30 @@ impl Drains<'_> {
     pub fn is_in_use(self, ip: &str, port: Option<u16>) -> Result<bool, NodeError> {
         let services = self.ops.unfiltered_views()?.services_on(ip, port);
         Ok(services.iter().any(has_enabled_instance))
+    }
+
+    /// Whether one of these sorted services has an instance at this address that a migration has
+    /// imported, and that is enabled in Nacos. A drain in Roster does not hide it there.
+    pub fn is_available_in_nacos(
+        self,
+        drained: &[ServiceKey],
+        ip: &str,
+        port: Option<u16>,
+    ) -> Result<bool, NodeError> {
+        for service in self.ops.unfiltered_views()?.services_on(ip, port) {
+            let publishers = service.view.publications.values();
+            let mut imported = publishers
+                .filter(|publisher| publisher.client.id.origin() == Some(Origin::NACOS))
+                .flat_map(|publisher| publisher.instances());
+            if drained.binary_search(&service.key).is_ok()
+                && imported.any(|instance| {
+                    instance.enabled && service.addresses.contains(&address(instance))
+                })
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The services of all namespaces whose callers still get an instance with this IP address, and

@@ -29,8 +29,8 @@ pub struct HostDrainRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 1_000)]
     pub timeout_millis: Option<Millis>,
-    /// The milliseconds to wait after that, for calls that are on their way. Default: 6000 if the
-    /// host has an instance of Dubbo, and otherwise 200.
+    /// The milliseconds to wait after that, for calls that are on their way. Default: 36000 for Spring
+    /// Cloud, 11000 during a migration, 6000 for Dubbo, and otherwise 200.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 200)]
     pub grace_millis: Option<Millis>,

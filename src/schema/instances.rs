@@ -332,8 +332,8 @@ pub struct DrainRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 1_000)]
     pub timeout_millis: Option<Millis>,
-    /// The milliseconds to wait after that, for calls that are on their way. Default: 6000 for an
-    /// instance of Dubbo, and otherwise 200.
+    /// The milliseconds to wait after that, for calls that are on their way. Default: 36000 for Spring
+    /// Cloud, 11000 during a migration, 6000 for Dubbo, and otherwise 200.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 200)]
     pub grace_millis: Option<Millis>,
@@ -361,8 +361,8 @@ pub struct DrainAllRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 1_000)]
     pub timeout_millis: Option<Millis>,
-    /// The milliseconds to wait after that, for calls that are on their way. Default: 6000 for
-    /// instances of Dubbo, and otherwise 200.
+    /// The milliseconds to wait after that, for calls that are on their way. Default: 36000 for Spring
+    /// Cloud, 11000 during a migration, 6000 for Dubbo, and otherwise 200.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = 200)]
     pub grace_millis: Option<Millis>,
@@ -382,6 +382,10 @@ pub struct DrainResponse {
     /// that the drain does not cover. Always false if the request names a namespace or a service.
     #[serde(default)]
     pub in_use_elsewhere: bool,
+    /// Whether `drained` is false because an instance is registered in Nacos during a migration, so
+    /// that the subscribers there still get it.
+    #[serde(default)]
+    pub registered_in_nacos: bool,
     /// The number of instances at this address. 0 if the instance had just left.
     pub instance_count: usize,
     /// The services of the drained instances. Empty after an undo.

@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::support::{
     DEADLINE, EmbeddedNode, Session,
     auth::{ADMIN, ask, auth_on, log_in, user},
-    eventually, parsed, run_cli, until,
+    encoded, eventually, parsed, run_cli, until,
 };
 
 const HOST: &str = "10.0.0.1";
@@ -263,13 +263,16 @@ async fn a_service_that_registers_during_the_grace_period_is_drained_too() {
 }
 
 #[tokio::test]
-async fn instances_of_dubbo_get_a_longer_grace_period_unless_one_is_chosen() {
+async fn instances_of_dubbo_and_spring_cloud_get_a_longer_grace_period_unless_one_is_chosen() {
     let node = EmbeddedNode::start().await;
     let caller = Caller::new(&node, "");
     caller.register("public", "orders", 81).await;
     let dubbo =
         json!({"service": "orders", "ip": HOST, "port": 80, "metadata": {"dubbo": "2.0.2"}});
     caller.post("instances", &dubbo).await;
+    let metadata = json!({"preserved.register.source": "SPRING_CLOUD"});
+    let spring = json!({"service": "orders", "ip": HOST, "port": 82, "metadata": metadata});
+    caller.post("instances", &spring).await;
 
     // This subscriber acknowledges nothing, so each drain ends before its grace period.
     let quiet = Session::quiet(&node).await;
@@ -281,7 +284,8 @@ async fn instances_of_dubbo_get_a_longer_grace_period_unless_one_is_chosen() {
         (DRAIN_ALL, json!({"port": 80}), 6_000),
         (DRAIN_ALL, json!({"port": 80, "graceMillis": 5}), 5),
         (DRAIN_ALL, json!({"port": 81}), 200),
-        (MAINTENANCE, json!({"reason": "new kernel"}), 6_000),
+        (DRAIN_ALL, json!({"port": 82}), 36_000),
+        (MAINTENANCE, json!({"reason": "new kernel"}), 36_000),
     ] {
         body["ip"] = HOST.into();
         body["timeoutMillis"] = 0.into();
@@ -555,5 +559,53 @@ async fn a_service_that_is_refilled_during_the_wait_for_another_one_is_waited_fo
     let (result, ()) = tokio::join!(caller.post(DRAIN_ALL, &body), replace);
 
     assert_eq!(result["drained"], false, "{result}");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn all_spellings_of_an_ipv6_address_are_one_host() {
+    let node = EmbeddedNode::start().await;
+    let caller = Caller::new(&node, "");
+    let services = ["orders", "billing", "stock"];
+    for (service, ip) in services
+        .iter()
+        .zip(["[fd00::5]", "fd00::5", "fd00:0:0:0:0:0:0:5"])
+    {
+        let query = encoded(&[("serviceName", service), ("ip", ip)]);
+        node.ok(
+            "POST",
+            &format!("/nacos/v1/ns/instance?{query}&port=80&ephemeral=false"),
+        )
+        .await;
+    }
+    let counts_after = async |command: &str| {
+        run_cli(&node, Path::new("."), command)
+            .await
+            .expect(command);
+        let mut counts = Vec::new();
+        for service in services {
+            counts.push(caller.count("public", service).await);
+        }
+        counts
+    };
+
+    assert_eq!(
+        counts_after("instance drain orders [fd00::5]:80").await,
+        [0, 1, 1]
+    );
+    assert_eq!(counts_after("instance drain [fd00::5]:80").await, [0; 3]);
+    assert_eq!(
+        counts_after("instance drain [fd00::5]:80 --undo").await,
+        [1; 3]
+    );
+    assert_eq!(
+        counts_after("host drain fd00::5 --reason kernel").await,
+        [0; 3]
+    );
+    assert_eq!(
+        counts_after("host drain fd00:0::5 --reason longer").await,
+        [0; 3]
+    );
+    assert_eq!(counts_after("host enable fd00:0:0::5").await, [1; 3]);
     node.stop().await;
 }

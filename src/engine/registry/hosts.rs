@@ -13,7 +13,7 @@ use std::{
 use imbl::OrdMap;
 use roster_model::{
     Address, Cause, EventKind, Fingerprint, HostKey, HybridTime, Instance, Maintenance, ServiceKey,
-    Tick,
+    Tick, ipv6_of, is_same_host,
 };
 
 use crate::{
@@ -45,7 +45,25 @@ pub(super) struct Hosts {
 }
 
 fn hash(ip: &str) -> u32 {
-    addresses::hash((ip, 0, ""))
+    match ipv6_of(ip) {
+        Some(address) => addresses::hash((&address.to_string(), 0, "")),
+        None => addresses::hash((ip, 0, "")),
+    }
+}
+
+/// The maintenance of a host, however its address is spelled.
+fn find_maintenance<'a>(
+    table: &'a MaintenanceTable,
+    host: &HostKey,
+) -> Option<&'a Arc<Maintenance>> {
+    table.get(host).or_else(|| {
+        ipv6_of(&host.ip)?;
+        let from_namespace = table.range(HostKey::new(&host.namespace, "")..);
+        let mut in_namespace =
+            from_namespace.take_while(|(key, _)| key.namespace == host.namespace);
+        let (_, maintenance) = in_namespace.find(|(key, _)| is_same_host(&key.ip, &host.ip))?;
+        Some(maintenance)
+    })
 }
 
 impl Hosts {
@@ -145,7 +163,7 @@ impl Views {
                 .iter()
                 .filter_map(|client| view.publications.get(client))
                 .flat_map(|publisher| publisher.instances())
-                .filter(|instance| instance.ip == ip)
+                .filter(|instance| is_same_host(&instance.ip, ip))
                 .filter(|instance| port.is_none_or(|port| instance.port == port))
                 .map(address)
                 .collect();
@@ -164,7 +182,7 @@ impl Views {
 
     /// The maintenance of a host, whether or not the host has instances.
     pub fn maintenance_of(&self, host: &HostKey) -> Option<Arc<Maintenance>> {
-        self.hosts.lock().maintenance.get(host).cloned()
+        find_maintenance(&self.maintenance_table(), host).cloned()
     }
 
     /// The maintenance of all hosts, sorted by namespace and address.
@@ -241,7 +259,7 @@ impl ServiceCommit<'_> {
             steps::count(1);
             let address = address(instance);
             let host = HostKey::new(&self.key.namespace, &instance.ip);
-            let wanted = table.get(&host).filter(|_| self.view.has(&address));
+            let wanted = find_maintenance(table, &host).filter(|_| self.view.has(&address));
             let current = self.view.maintenance.get(&address);
             if wanted == current.map(|mark| &mark.maintenance) {
                 continue;
@@ -368,7 +386,9 @@ impl Registry {
         let instances = publisher.instances().iter();
         let batch = instances.skip(cursor.position).take(limit);
         let visited = batch.len();
-        let on_host: Vec<&Instance> = batch.filter(|instance| instance.ip == host.ip).collect();
+        let on_host: Vec<&Instance> = batch
+            .filter(|instance| is_same_host(&instance.ip, &host.ip))
+            .collect();
 
         if !on_host.is_empty() {
             let table = self.views.maintenance_table();
@@ -391,7 +411,8 @@ impl Registry {
             for (client, publisher) in &view.publications {
                 for instance in publisher.instances() {
                     indexed.insert((hash(&instance.ip), (service.number, *client)));
-                    if table.contains_key(&HostKey::new(&service.key.namespace, &instance.ip)) {
+                    let host = HostKey::new(&service.key.namespace, &instance.ip);
+                    if find_maintenance(&table, &host).is_some() {
                         hidden.insert(address(instance));
                     }
                 }

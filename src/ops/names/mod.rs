@@ -12,7 +12,7 @@ use std::time::Duration;
 use compact_str::CompactString;
 use roster_auth::Authorized;
 use roster_engine::{node::NodeError, registry::ServiceView};
-use roster_model::{DEFAULT_NAMESPACE, HostKey, ServiceKey};
+use roster_model::{DEFAULT_NAMESPACE, HostKey, ServiceKey, is_same_host};
 use roster_wire::proto::operator::LookupRequest;
 pub use similarity::{is_typo, nearest};
 pub(crate) use suggestions::describe_namesakes;
@@ -50,7 +50,7 @@ fn has_address(view: &ServiceView, ip: &str, port: u16) -> bool {
     view.publications
         .values()
         .flat_map(|publisher| publisher.instances())
-        .any(|instance| instance.ip == ip && instance.port == port)
+        .any(|instance| is_same_host(&instance.ip, ip) && instance.port == port)
 }
 
 impl Ops {

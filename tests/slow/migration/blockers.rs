@@ -255,7 +255,7 @@ async fn the_end_of_a_member_freezes_exported_instances() {
         for command in [
             "migrate status",
             "doctor",
-            "instance drain orders 10.0.0.1:1",
+            "instance drain orders 10.0.0.1:1 --grace 0s",
         ] {
             cli.until(command, "frozen in Nacos until 20").await;
         }

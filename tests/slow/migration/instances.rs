@@ -130,7 +130,12 @@ async fn instances_are_mirrored_with_what_pushes_hide() {
         let explain = "explain orders 127.0.0.1:1";
         cli.ok(explain, &["Its origin is nacos"]).await;
 
-        let drain = "instance drain orders 127.0.0.1:4";
+        let imported = "instance drain orders 127.0.0.1:1 --grace 0s";
+        cli.rejected(imported, "it is registered in Nacos").await;
+        cli.ok("instance drain orders 127.0.0.1:1 --undo", &[])
+            .await;
+
+        let drain = "instance drain orders 127.0.0.1:4 --grace 0s";
         cli.ok(drain, &["cannot see the subscribers of nacos"])
             .await;
 
