@@ -1,6 +1,6 @@
 # Three nodes on one machine, each in a container. To build the image and start them:
 #
-#     export ROSTER_ADMIN_PASSWORD=change-me
+#     export ROSTER_ADMIN_PASSWORD=...
 #     docker compose -f deploy/compose/compose.yaml up --build --wait
 #
 # Clients on this machine use 127.0.0.1:8848,127.0.0.1:8858,127.0.0.1:8868. They add 1000 to get the gRPC port, so the two

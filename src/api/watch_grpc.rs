@@ -141,7 +141,7 @@ fn instance(watched: &WatchedInstance) -> proto::Instance {
 fn changed(update: ServiceUpdate) -> proto::ServiceUpdate {
     let settings = |(ephemeral, set): (bool, ServiceMetadata)| proto::ServiceSettings {
         ephemeral,
-        protect_threshold: set.protect_threshold.unwrap_or_default(),
+        protect_threshold: set.watched_threshold(),
         metadata: labels(&set.metadata),
     };
     let removed = update

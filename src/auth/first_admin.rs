@@ -11,7 +11,9 @@ use roster_model::{AccessOperation, FIRST_ADMIN, Proposal, User};
 use roster_platform::files::{PRIVATE, create_with_mode};
 use tokio::{fs, task::spawn_blocking};
 
-use crate::{AuthMode, Authorizer, Writer, password::hash_password};
+use crate::{
+    AuthMode, Authorizer, Writer, example_password::is_example_password, password::hash_password,
+};
 
 /// The file with the password, in the data directory.
 pub const PASSWORD_FILE: &str = "admin-password";
@@ -26,6 +28,8 @@ pub struct FirstAdmin {
     pub dir: PathBuf,
     /// The password that an operator chose. Without one it is random.
     pub password: Option<String>,
+    /// Whether other machines can connect to this node.
+    pub is_exposed: bool,
 }
 
 impl FirstAdmin {
@@ -62,9 +66,14 @@ impl FirstAdmin {
     /// Creates the first admin with the operator's password, or with a random one. All nodes of a
     /// new cluster do this at once, so only the winner keeps the file with its random password.
     async fn create_admin(&self) -> anyhow::Result<()> {
-        if let Some(password) = &self.password {
-            self.propose_admin(password).await?;
-            return Ok(());
+        match &self.password {
+            // A cluster must not stay without an admin, because anybody could then create one.
+            Some(password) if self.is_exposed && is_example_password(password) => tracing::error!(
+                "ignoring admin_password, which is an example that everybody knows; the first \
+                 admin gets a random password"
+            ),
+            Some(password) => return self.propose_admin(password).await.map(drop),
+            None => {}
         }
 
         // The file comes first, or nobody would know the password if this process ended in between.

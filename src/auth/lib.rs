@@ -20,6 +20,7 @@
 mod admin_reset;
 mod anonymous;
 pub mod audit;
+mod example_password;
 mod first_admin;
 mod identities;
 mod jwt_crypto;
@@ -42,6 +43,7 @@ use std::{
 
 pub use admin_reset::request_admin_reset;
 use compact_str::CompactString;
+pub use example_password::ExamplePasswordCheck;
 pub use first_admin::{FirstAdmin, PASSWORD_FILE};
 pub use password::{PASSWORD_BYTES, PASSWORD_CHARACTERS, PasswordError, check_new_password};
 pub use permission_check::{Authorized, COMMAND_LINE_AGENT, Principal};

@@ -298,7 +298,7 @@ pub(crate) fn hash_password(password: &str) -> Result<String, PasswordError> {
 
 /// Whether `password` matches the stored `hash`, which is from Argon2 or, for users from Nacos,
 /// from bcrypt. False for a malformed hash. Blocks for tens of milliseconds.
-fn matches_hash(password: &str, hash: &str) -> bool {
+pub(crate) fn matches_hash(password: &str, hash: &str) -> bool {
     if hash.starts_with("$2") {
         return bcrypt::verify(password, hash).unwrap_or_default();
     }

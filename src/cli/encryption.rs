@@ -57,9 +57,14 @@ impl KeyFileArgs {
 pub(super) async fn run(command: EncryptionCommand) -> anyhow::Result<ExitCode> {
     match command {
         EncryptionCommand::AddKey { file } => {
+            let place = if file.exists() {
+                "primary key in"
+            } else {
+                "only key in the new file"
+            };
             let id = KeyRing::add_key(&file)?;
             print(format_args!(
-                "{id} is the primary key in {}. Keep a copy elsewhere: without it, nobody can \
+                "{id} is the {place} {}. Keep a copy elsewhere: without it, nobody can \
                  read the data or the backups",
                 file.display()
             ))?;

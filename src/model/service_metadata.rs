@@ -18,6 +18,13 @@ pub struct ServiceMetadata {
     pub metadata: Metadata,
 }
 
+impl ServiceMetadata {
+    /// The protection threshold for watchers. Without one it is -1, which no share reaches.
+    pub fn watched_threshold(&self) -> f64 {
+        self.protect_threshold.unwrap_or(-1.0)
+    }
+}
+
 /// Which subscribers get which instances (Nacos `Selector`).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Selector {

@@ -92,6 +92,12 @@ pub(crate) async fn change_key(
             "the key must have {KEY_BYTES} bytes or more"
         )));
     }
+    if is_published_key(&key) {
+        return Err(bad_request(
+            "this key is an example from the Nacos documentation, so anybody could sign an \
+             admin's token. Keep Roster's own key: clients then log in again",
+        ));
+    }
     if request.revoke && is_key_in_use(&api.authorizer, &key) {
         return Err(bad_request(
             "this key is in use; to revoke its tokens, set another one",
@@ -108,6 +114,15 @@ pub(crate) async fn change_key(
         propose_all(context, proposals).await?;
         Ok(CHANGED)
     }))
+}
+
+/// Whether `key` is the example of the Nacos documentation, or the default of older releases, which
+/// people shorten or extend to valid Base64.
+fn is_published_key(key: &[u8]) -> bool {
+    const OLD_DEFAULT: &str = "SecretKey01234567890123456789012";
+    key == b"ThisIsMyCustomSecretKey012345678"
+        || key.starts_with(OLD_DEFAULT.as_bytes())
+        || BASE64_STANDARD.encode(key).starts_with(OLD_DEFAULT)
 }
 
 /// Whether `key` is the current key for tokens, or a previous one that is still stored.

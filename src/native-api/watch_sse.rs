@@ -73,7 +73,7 @@ impl<'a> From<&'a ServiceUpdate> for ServiceUpdateJson<'a> {
 
         if let Some((ephemeral, settings)) = &update.settings {
             json.ephemeral = Some(*ephemeral);
-            json.protect_threshold = Some(settings.protect_threshold.unwrap_or_default());
+            json.protect_threshold = Some(settings.watched_threshold());
             json.metadata = Some(MetadataJson(&settings.metadata));
         }
 

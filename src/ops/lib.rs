@@ -78,7 +78,7 @@ use std::{
 use compact_str::CompactString;
 pub use operator_service::add_operator_service;
 use parking_lot::Mutex;
-use roster_auth::{AuthError, Authorizer};
+use roster_auth::{AuthError, Authorizer, ExamplePasswordCheck};
 use roster_bridge::Bridges;
 use roster_cluster::{peer::Peers, raft::Consensus};
 use roster_engine::{membership::Cluster, node::NodeError};
@@ -118,6 +118,8 @@ pub struct Ops {
     pub rejected_certificates: Mutex<BTreeMap<&'static str, String>>,
     /// Whether anybody can join the cluster with a secret from the documentation.
     pub accepts_published_secret: AtomicBool,
+    /// Set if other machines can connect, so that the password of the guides is a risk.
+    pub example_password: OnceLock<ExamplePasswordCheck>,
     /// Not set if the node has no settings that it could read again.
     key_file_check: OnceLock<Arc<KeyFileCheck>>,
     key_file_reads: ReadLimit,
@@ -220,6 +222,7 @@ impl Ops {
             authorizer,
             rejected_certificates: Mutex::default(),
             accepts_published_secret: AtomicBool::default(),
+            example_password: OnceLock::new(),
             key_file_check: OnceLock::new(),
             key_file_reads: ReadLimit::default(),
             recorder,

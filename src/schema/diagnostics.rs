@@ -104,7 +104,7 @@ pub enum FindingKind {
     OriginStale,
     /// A node does not keep up with its clients.
     Overloaded,
-    /// The secret of the cluster is an example from the documentation.
+    /// The peer secret or the admin password is an example from the documentation.
     PublishedSecret,
     /// A client does not acknowledge its pushes.
     PushesIgnored,

@@ -268,6 +268,9 @@ impl Server {
         );
         let is_exposed = settings.cluster.accepts_published_secret();
         ops.accepts_published_secret.store(is_exposed, Relaxed);
+        if !settings.host.is_loopback() {
+            ops.example_password.get_or_init(Default::default);
+        }
 
         // The protocols.
         let process = Process {

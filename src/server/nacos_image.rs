@@ -125,12 +125,14 @@ pub(super) fn check_environment(settings: &ServerSettings) -> anyhow::Result<()>
     let mounts = fs::read_to_string("/proc/self/mountinfo").unwrap_or_default();
     let data = path::absolute(&settings.data)?;
     if has_unused_volume(&mounts, &data) {
-        tracing::warn!(
+        let problem = format!(
             "the volume at {NACOS_DATA} is not used: this node keeps its data in {}, which is lost \
              with the container unless it is on a named volume. Mount one at /var/lib/roster \
              instead; see docs/guides/containers.md",
             data.display()
         );
+        ensure!(DataDir::raft_in(&settings.data).exists(), problem);
+        tracing::warn!("{problem}");
     }
     Ok(())
 }

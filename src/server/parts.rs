@@ -110,6 +110,7 @@ impl NodeParts {
             authorizer: self.authorizer.clone(),
             dir: settings.data.clone(),
             password: password.map(|password| password.reveal().to_owned()),
+            is_exposed: !settings.host.is_loopback(),
         };
         tasks.spawn_until(stop, "first-admin", first_admin.create());
 

@@ -372,7 +372,7 @@ async fn all_changes_of_an_apply_share_one_request_id() {
 }
 
 #[tokio::test]
-async fn a_wait_fails_if_the_new_content_costs_all_listeners() {
+async fn a_wait_fails_if_the_new_content_costs_most_listeners() {
     let shop = Shop::open().await;
     shop.commit("orders.yaml", "pool: 8");
     shop.run("config apply repo --wait", 0, &["found no listener"])
@@ -389,11 +389,19 @@ async fn a_wait_fails_if_the_new_content_costs_all_listeners() {
         receive(&client, "orders.yaml", "pool: 9"),
     );
 
+    let survivor = shop.listen("orders.yaml").await;
+    let victims = [
+        client,
+        shop.listen("orders.yaml").await,
+        shop.listen("orders.yaml").await,
+    ];
     shop.commit("orders.yaml", "pool: 0");
-    let lost = ["orders.yaml: none of its 1 listeners is left"];
-    let dies = async move {
-        receive(&client, "orders.yaml", "pool: 0").await;
-        drop(client);
+    let lost = ["orders.yaml: 3 of its 4 listeners are gone"];
+    let dies = async {
+        for victim in victims {
+            receive(&victim, "orders.yaml", "pool: 0").await;
+        }
+        receive(&survivor, "orders.yaml", "pool: 0").await;
     };
     tokio::join!(
         shop.run("config apply repo --wait --timeout 4s", 1, &lost),

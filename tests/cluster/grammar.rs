@@ -443,10 +443,10 @@ fn a_rollback_without_a_revision_restores_the_previous_content() {
     set("two", "-g g --description new");
     set("gray", "-g g --gray-tag blue");
     set("grayer", "-g g --gray-tag blue");
-    for expected in ["one", "two"] {
-        run("config rollback a -g g").unwrap();
-        assert_eq!(run("config get a -g g").unwrap(), expected);
-    }
+    run("config rollback a -g g").unwrap();
+    assert_fails(run("config rollback a -g g"), "is rolled back already");
+    assert_eq!(run("config get a -g g").unwrap(), "one");
+    set("two", "-g g");
 
     run("config delete a -g g").unwrap();
     run("config rollback a -g g").unwrap();

@@ -660,3 +660,44 @@ async fn xds_clients_see_only_services_that_their_user_may_read() {
     );
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_token_key_that_nacos_has_published_is_rejected() {
+    let node = EmbeddedNode::start_with(auth_on).await;
+    let admin = log_in(&node, "nacos", ADMIN).await;
+    let shortened_default = format!("SecretKey{}", &"0123456789".repeat(6)[..59]);
+    for key in [
+        "VGhpc0lzTXlDdXN0b21TZWNyZXRLZXkwMTIzNDU2Nzg=",
+        &shortened_default,
+    ] {
+        let body = json!({ "key": key });
+        let target = "/roster/v1/access/token-key";
+        let (status, answer) = ask(&node, "POST", target, &admin, Some(&body)).await;
+        assert!(status == 400 && answer.contains("an example"), "{answer}");
+    }
+}
+
+#[tokio::test]
+#[cfg_attr(not(target_os = "linux"), ignore = "connects to 0.0.0.0")]
+async fn a_node_that_others_can_reach_does_not_rely_on_the_password_of_the_guides() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let node = EmbeddedNode::start_with(|raw| {
+        auth_on(raw);
+        raw.admin_password = "change-me".parse().ok();
+        raw.host = "0.0.0.0".parse().ok();
+        raw.data = Some(dir.path().into());
+    })
+    .await;
+    node.wait_until_ready().await;
+    let random = std::fs::read_to_string(dir.path().join("admin-password")).expect("a password");
+    let mut admin = log_in(&node, "nacos", random.trim()).await;
+
+    for (password, is_reported) in [("change-me", true), ("our-own-password", false)] {
+        let change = format!("/nacos/v3/auth/user?username=nacos&newPassword={password}");
+        done(&node, "PUT", &change, &admin).await;
+        admin = log_in(&node, "nacos", password).await;
+        let (_, report) = ask(&node, "GET", "/roster/v1/doctor", &admin, None).await;
+        assert_eq!(report.contains("published-secret"), is_reported, "{report}");
+    }
+    node.stop().await;
+}

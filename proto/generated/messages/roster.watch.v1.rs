@@ -74,7 +74,7 @@ pub struct ServiceUpdate {
 pub struct ServiceSettings {
     #[prost(bool, tag = "1")]
     pub ephemeral: bool,
-    /// If the share of healthy instances is not above this, clients should call unhealthy ones, too. From 0 to 1.
+    /// If the share of healthy instances is not above this, clients should call unhealthy ones, too. From 0 to 1, or -1 if the service has none.
     #[prost(double, tag = "2")]
     pub protect_threshold: f64,
     #[prost(map = "string, string", tag = "3")]

@@ -26,7 +26,7 @@ const OBSERVATION: Duration = Duration::from_secs(2);
 #[derive(Args)]
 pub(super) struct WaitOption {
     /// Wait until all listeners have the new content. The exit code is 1 if some do not, if a
-    /// config has lost all its listeners, or if they are all in gray releases.
+    /// config has lost most of its listeners, or if they are all in gray releases.
     #[arg(long)]
     wait: bool,
     /// Timeout for --wait.
@@ -118,8 +118,9 @@ impl AwaitedConfig {
         self.has_new_content = false;
     }
 
+    /// Whether most listeners are gone. A rolling update or a failed node takes only some.
     fn has_lost_listeners(&self) -> bool {
-        self.listeners_before > 0 && self.list.listeners.is_empty()
+        self.listeners_before > 0 && self.list.listeners.len() * 2 < self.listeners_before
     }
 
     /// Asks for the listeners again, unless the answer cannot matter any more.
@@ -161,8 +162,9 @@ impl AwaitedConfig {
 
         if self.has_lost_listeners() {
             say(format_args!(
-                "{name}: none of its {} listeners is left; check whether the change has stopped \
+                "{name}: {} of its {} listeners are gone; check whether the change has stopped \
                  their applications",
+                self.listeners_before - self.list.listeners.len(),
                 self.listeners_before
             ));
             warn_of_missing_nodes(&self.list.unresponsive_nodes, &self.list.down_nodes);
@@ -252,7 +254,7 @@ impl WaitOption {
     }
 
     /// With `--wait`, polls until all nodes that are not down report that the listeners of these
-    /// configs have their content, and that no config has lost all its listeners. After `--timeout`
+    /// configs have their content, and that no config has lost most of its listeners. After `--timeout`
     /// it says what is missing, and the exit code is a failure. It also says if only some listeners
     /// get the content with the MD5 `published_md5`, or by default the content of the config.
     pub(super) async fn until_delivered(

@@ -96,8 +96,8 @@ pub(super) enum ConfigCommand {
     },
     /// Roll a config back, or restore a deleted config.
     ///
-    /// A rollback creates a new version. Without --revision, a second rollback therefore undoes the
-    /// first.
+    /// A rollback creates a new version. Without --revision, it fails if the config was just rolled
+    /// back.
     #[command(visible_alias = "restore")]
     Rollback {
         #[command(flatten)]
@@ -357,11 +357,23 @@ impl ConfigArgs {
         let md5 = current
             .map(|entry| entry.version.md5.clone())
             .unwrap_or_default();
-        let Some(previous) = versions.iter().find(|entry| entry.version.md5 != md5) else {
+        let mut earlier = versions.iter().map(|entry| &entry.version);
+        let Some(previous) = earlier.find(|version| version.md5 != md5) else {
             let text = format!("{} has no previous content to roll back to", self.data_id);
             return Err(CommandError::new(ErrorCode::Conflict, text).into());
         };
-        Ok((previous.version.revision, md5))
+
+        // Two people on call, or a retry, must not bring the bad content back.
+        let before_previous = earlier.find(|version| version.md5 != previous.md5);
+        if before_previous.is_some_and(|version| version.md5 == md5) {
+            let text = format!(
+                "{} is rolled back already: its last change restored an earlier content. To undo \
+                 that, add --revision {}",
+                self.data_id, previous.revision
+            );
+            return Err(CommandError::new(ErrorCode::Conflict, text).into());
+        }
+        Ok((previous.revision, md5))
     }
 
     /// With `--wait`, counts the listeners of this config before it changes.

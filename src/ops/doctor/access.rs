@@ -25,6 +25,23 @@ impl Ops {
         Some(finding.redacted_to(phrase!(language, "published-secret-redacted")))
     }
 
+    /// Checks that nobody can log in as an admin with the password from the documentation.
+    pub(super) async fn check_admin_password(&self, language: Language) -> Option<Finding> {
+        if !self
+            .example_password
+            .get()?
+            .is_in_use(&self.authorizer)
+            .await
+        {
+            return None;
+        }
+
+        let problem = phrase!(language, "published-password");
+        let advice = phrase!(language, "change-admin-password");
+        let finding = Finding::serious(FindingKind::PublishedSecret, problem, advice);
+        Some(finding.redacted_to(phrase!(language, "published-secret-redacted")))
+    }
+
     /// Checks for clients that will be cut off when the old password of a rotation ends.
     pub(super) async fn check_old_passwords(&self, language: Language) -> Vec<Finding> {
         let query = UserClientQuery::WithOldPassword;

@@ -827,6 +827,7 @@ impl Ops {
         findings.extend(self.check_clients(language));
         findings.extend(self.check_unserved_clients(language));
         findings.extend(self.check_expired_tokens(language));
+        findings.extend(self.check_admin_password(language).await);
         findings.extend(self.check_old_passwords(language).await);
         findings.extend(self.check_lost_access(language).await);
         findings.extend(self.check_rejections(language));

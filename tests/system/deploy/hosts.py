@@ -22,8 +22,8 @@ DEPLOY = ROOT / "deploy"
 OWN = ["etc", "usr/local", "var/lib"]
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 # The password of the first admin, and the login that docs/guides/deploy.md sets in each shell.
-ADMIN = {"ROSTER_ADMIN_PASSWORD": "change-me"}
-LOGIN = {"ROSTER_LOGIN": "nacos:change-me"}
+ADMIN = {"ROSTER_ADMIN_PASSWORD": "password-of-the-reader"}
+LOGIN = {"ROSTER_LOGIN": "nacos:password-of-the-reader"}
 ENVIRONMENT = LOGIN | {"PATH": PATH, "HOME": "/root", "LANG": "C.UTF-8", "RUST_BACKTRACE": "0"}
 
 SETUP = r"""
