@@ -142,6 +142,10 @@ pub(super) fn format_health(health: &ClusterHealth) -> String {
             lines.push(format!("  {address}: {}{remark}", node.state));
         }
 
+        for port in &node.blocked_ports {
+            lines.push(format!("  {address} cannot open port {port}"));
+        }
+
         for other in node
             .unreachable
             .iter()

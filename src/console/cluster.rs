@@ -88,6 +88,7 @@ fn state_badge(context: &PageContext, state: HealthState) -> Badge {
         HealthState::StoreStalled => Badge::bad(context.t("node-store-stalled")),
         HealthState::CutOff => Badge::bad(context.t("node-cut-off")),
         HealthState::Starved => Badge::bad(context.t("node-starved")),
+        HealthState::PortBlocked => Badge::bad(context.t("node-port-blocked")),
         HealthState::ReadReplica => Badge::weak(context.t("node-read-replica")),
         HealthState::Suspect => Badge::weak(context.t("suspect")),
         HealthState::Stopping => Badge::weak(context.t("node-stopping")),

@@ -78,6 +78,73 @@ pub struct RaftFacts {
     pub is_restored: bool,
 }
 
+/// A port that a node closes while it cannot serve, see [`ServingPolicy::is_open`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ClientPort {
+    /// The port for SDKs, watches and xDS.
+    Grpc,
+    /// The port of the DNS server.
+    Dns,
+}
+
+/// Whether a node has one of its [`ClientPort`]s.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub enum PortState {
+    /// The port is bound, or the node does not use it.
+    #[default]
+    Open,
+    /// The node has closed the port, and has not tried to open it since.
+    Closed,
+    /// The node tries in vain to open the port again.
+    Blocked(BlockedPort),
+}
+
+/// A port that a node cannot open, usually because another process has taken it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct BlockedPort {
+    /// The number of the port.
+    pub number: u16,
+    /// The error of the operating system.
+    pub cause: Arc<str>,
+}
+
+/// The state of each [`ClientPort`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PortFacts {
+    grpc: PortState,
+    dns: PortState,
+}
+
+impl PortFacts {
+    pub(crate) fn set(&mut self, port: ClientPort, state: PortState) {
+        match port {
+            ClientPort::Grpc => self.grpc = state,
+            ClientPort::Dns => self.dns = state,
+        }
+    }
+
+    /// Whether the ports let the node be ready. Without its DNS port it still serves SDKs, so it
+    /// leaves the load balancer only if another node can take its place.
+    fn allow_readiness(&self, peers: PeerSummary) -> bool {
+        let dns_allows_it = match self.dns {
+            PortState::Open => true,
+            PortState::Closed => false,
+            PortState::Blocked(_) => !peers.has_serving_peer,
+        };
+        self.grpc == PortState::Open && dns_allows_it
+    }
+
+    fn blocked(&self) -> Vec<BlockedPort> {
+        let mut blocked = Vec::new();
+        for state in [&self.grpc, &self.dns] {
+            if let PortState::Blocked(port) = state {
+                blocked.push(port.clone());
+            }
+        }
+        blocked
+    }
+}
+
 /// What a node knows of itself.
 #[derive(Clone, Copy, Debug)]
 pub struct NodeFacts<'a> {
@@ -85,6 +152,8 @@ pub struct NodeFacts<'a> {
     pub phase: Phase,
     /// What the Raft group knows.
     pub raft: &'a RaftFacts,
+    /// Whether the node has opened its ports again after it closed them.
+    pub ports: &'a PortFacts,
     /// Whether the voters that the node does not reach could form a quorum without it.
     pub is_cut_off: bool,
     /// Whether the cluster was restored or recovered less than a lease ago.
@@ -94,7 +163,8 @@ pub struct NodeFacts<'a> {
 /// What a node knows of the other members.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerSummary {
-    /// Whether a reachable member takes clients and answers from its persistent data.
+    /// Whether a reachable member takes clients on all its ports, and answers from its persistent
+    /// data.
     pub has_serving_peer: bool,
     /// Whether this node is a voter, and the other voters have a quorum without it.
     pub has_quorum_without_this_node: bool,
@@ -189,6 +259,8 @@ pub struct ServingPolicy {
     pub awaits_registrations: bool,
     /// Whether load balancers should send clients, and a rollout may go on to the next node.
     pub is_ready: bool,
+    /// The ports that should be open, but that the node cannot bind.
+    pub blocked_ports: Vec<BlockedPort>,
 }
 
 impl Default for ServingPolicy {
@@ -200,6 +272,7 @@ impl Default for ServingPolicy {
             distrusts_empty_lists: false,
             awaits_registrations: false,
             is_ready: true,
+            blocked_ports: Vec::new(),
         }
     }
 }
@@ -249,7 +322,9 @@ pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy 
         is_ready: node.phase == Phase::Serving
             && persistent.is_served()
             && !halts_rollout
-            && !is_outdated,
+            && !is_outdated
+            && node.ports.allow_readiness(peers),
+        blocked_ports: node.ports.blocked(),
         persistent,
         ephemeral,
         clients,
@@ -389,6 +464,7 @@ mod tests {
                     let node = NodeFacts {
                         phase,
                         raft: &raft,
+                        ports: &PortFacts::default(),
                         is_cut_off: bits & 1 != 0,
                         awaits_registrations: bits & 32 != 0,
                     };
@@ -487,6 +563,35 @@ mod tests {
                 ..policy.clone()
             };
             assert_eq!(serving_policy(restored, peers), expected);
+        });
+    }
+
+    #[test]
+    fn a_missing_port_changes_only_readiness_and_dns_never_costs_the_last_node() {
+        let taken = BlockedPort {
+            number: 53,
+            cause: "in use".into(),
+        };
+        let blocked = PortState::Blocked(taken.clone());
+
+        for_all_facts(|node, peers, policy| {
+            for (port, state, may_be_ready) in [
+                (ClientPort::Grpc, &PortState::Closed, false),
+                (ClientPort::Grpc, &blocked, false),
+                (ClientPort::Dns, &PortState::Closed, false),
+                (ClientPort::Dns, &blocked, !peers.has_serving_peer),
+            ] {
+                let mut ports = PortFacts::default();
+                ports.set(port, state.clone());
+                let ports = &ports;
+
+                let expected = ServingPolicy {
+                    is_ready: policy.is_ready && may_be_ready,
+                    blocked_ports: Vec::from_iter((*state == blocked).then(|| taken.clone())),
+                    ..policy.clone()
+                };
+                assert_eq!(serving_policy(NodeFacts { ports, ..node }, peers), expected);
+            }
         });
     }
 

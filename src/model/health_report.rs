@@ -56,6 +56,8 @@ pub struct HealthReport {
     pub is_read_replica: bool,
     /// Whether the process of the node gets too little CPU time to keep its timers.
     pub is_starved: bool,
+    /// The ports for clients that the node has closed, and cannot open again.
+    pub blocked_ports: Vec<u16>,
 }
 
 impl HealthReport {

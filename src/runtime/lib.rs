@@ -72,7 +72,7 @@ use roster_engine::{
         Output, QuotaStats, Reader, Reply, Stats,
     },
     registry::TraceEntry,
-    serving::ServingPolicy,
+    serving::{BlockedPort, ClientPort, PortState, ServingPolicy},
     state_machine::State,
 };
 use roster_model::{HealthReport, Millis, Now, SteadyTime, Tick, limits};
@@ -332,15 +332,21 @@ impl Runtime {
     /// Returns the sockets of a port as soon as [`ServingPolicy::is_open`].
     ///
     /// Sockets that are `bound` already stay so for a second, which covers an ordinary start. After
-    /// that the port refuses connections, until `bind` opens it again. Errors of `bind` are logged
-    /// and retried.
+    /// that the port refuses connections, until `bind` opens it again. Another process may have
+    /// taken it meanwhile, so `bind` is retried, and the serving policy is told of each state.
     pub async fn open_port<S>(
         &self,
+        port: ClientPort,
         address: SocketAddr,
         bound: Option<S>,
         bind: impl Fn(SocketAddr) -> io::Result<S>,
     ) -> S {
         let opened = || self.wait_for_policy(ServingPolicy::is_open);
+        let report = |state| {
+            let reply = self.handle(Input::Port(port, state));
+            debug_assert!(reply.is_ok(), "the node never rejects `Input::Port`");
+        };
+
         if let Some(sockets) = bound
             && tokio::time::timeout(PORT_PAUSE, opened()).await.is_ok()
         {
@@ -348,12 +354,34 @@ impl Runtime {
         }
 
         loop {
+            // This keeps the node unready until the port is bound. Even a moment of readiness
+            // would let a rollout go on.
+            report(PortState::Closed);
             opened().await;
-            match bind(address) {
-                Ok(sockets) => return sockets,
-                Err(error) => tracing::error!(%address, %error, "cannot open a port; retrying"),
+
+            let mut has_failed = false;
+            while self.policy().is_open() {
+                let error = match bind(address) {
+                    Ok(sockets) => {
+                        if has_failed {
+                            tracing::info!(%address, "the port is open again");
+                        }
+                        report(PortState::Open);
+                        return sockets;
+                    }
+                    Err(error) => error,
+                };
+
+                if !has_failed {
+                    tracing::error!(%address, %error, "cannot open a port again; retrying");
+                    has_failed = true;
+                }
+                report(PortState::Blocked(BlockedPort {
+                    number: address.port(),
+                    cause: error.to_string().into(),
+                }));
+                tokio::time::sleep(PORT_PAUSE).await;
             }
-            tokio::time::sleep(PORT_PAUSE).await;
         }
     }
 
@@ -364,6 +392,11 @@ impl Runtime {
         HealthReport {
             is_recovered: policy.persistent.is_served(),
             is_ready: policy.is_ready,
+            blocked_ports: policy
+                .blocked_ports
+                .iter()
+                .map(|port| port.number)
+                .collect(),
             is_cut_off: self.cluster().is_cut_off(),
             ..raft
         }

@@ -104,6 +104,8 @@ pub enum FindingKind {
     OriginStale,
     /// A node does not keep up with its clients.
     Overloaded,
+    /// A node cannot open its gRPC or DNS port.
+    PortBlocked,
     /// The peer secret or the admin password is an example from the documentation.
     PublishedSecret,
     /// A client does not acknowledge its pushes.

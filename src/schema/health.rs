@@ -90,6 +90,9 @@ pub struct NodeHealth {
     pub has_leader: bool,
     /// The main addresses of the members that it is known not to reach.
     pub unreachable: Vec<CompactString>,
+    /// The ports for clients that it cannot open. Absent if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub blocked_ports: Vec<u16>,
 }
 
 /// The state of a member. If several apply, it has the most serious one.
@@ -129,6 +132,8 @@ pub enum HealthState {
     Starting,
     /// It is not a full member of the Raft group yet.
     Joining,
+    /// It cannot open its gRPC or DNS port, usually because another process has taken it.
+    PortBlocked,
     /// The voters that it does not reach could form a quorum without it.
     CutOff,
     /// It hears no leader.

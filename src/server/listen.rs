@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use roster_engine::serving::ClientPort;
 use roster_runtime::{QuotaKey, Runtime, Source, connection};
 use tokio::net::{TcpListener, TcpStream};
 use tracing::Instrument;
@@ -40,7 +41,9 @@ pub(super) async fn accept_while_serving(
 ) {
     let bind = |address| connection::listen(address, BACKLOG);
     loop {
-        listener = runtime.open_port(address, Some(listener), bind).await;
+        listener = runtime
+            .open_port(ClientPort::Grpc, address, Some(listener), bind)
+            .await;
         tokio::select! {
             () = runtime.wait_for_policy(|policy| !policy.is_open()) => {}
             () = accept(&listener, app.clone(), tls.clone()) => {}

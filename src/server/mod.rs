@@ -47,7 +47,7 @@ use std::{
 use futures_util::future::BoxFuture;
 pub use own_entry::OwnEntryError;
 use roster_api::{
-    dns::{self, DnsPort},
+    dns,
     http::{Api, Process},
     nacos::udp::UdpPusher,
     router::{Grpc, http_router, http_routes},
@@ -177,7 +177,7 @@ pub enum StopCause {
 /// A running node.
 pub struct Server {
     addresses: [SocketAddr; 2],
-    dns: Option<DnsPort>,
+    dns: Option<SocketAddr>,
     parts: NodeParts,
     signals: Signals,
     tasks: BackgroundTasks,
@@ -376,7 +376,7 @@ impl Server {
 
     /// The address of the DNS server, if it is on.
     pub fn dns_address(&self) -> Option<SocketAddr> {
-        self.dns.as_ref().map(|port| port.address)
+        self.dns
     }
 
     /// The connections of this node.
@@ -389,13 +389,9 @@ impl Server {
     pub fn ready(&self) -> impl Future<Output = ()> + use<> {
         let authorizer = self.parts.authorizer.clone();
         let runtime = self.parts.runtime.clone();
-        let dns = self.dns.clone();
         async move {
             authorizer.ready().await;
             runtime.wait_for_policy(|policy| policy.is_ready).await;
-            if let Some(mut port) = dns {
-                port.opened().await;
-            }
         }
     }
 
@@ -533,22 +529,22 @@ fn open_recorder(
     }
 }
 
-/// Spawns the task of the DNS server. Returns its port, or `None` if DNS is off.
+/// Spawns the task of the DNS server. Returns its address, or `None` if DNS is off.
 fn start_dns(
     tasks: &mut BackgroundTasks,
     stop: &CancellationToken,
     settings: &ServerSettings,
     runtime: &Arc<Runtime>,
-) -> Result<Option<DnsPort>, StartError> {
+) -> Result<Option<SocketAddr>, StartError> {
     let Some(dns_settings) = &settings.dns else {
         return Ok(None);
     };
 
     let address = SocketAddr::new(settings.host, dns_settings.port);
-    let (port, serving) = dns::open(settings.host, dns_settings, runtime.clone(), stop.clone())
+    let (bound, serving) = dns::open(settings.host, dns_settings, runtime.clone(), stop.clone())
         .map_err(|cause| StartError::Listen { address, cause })?;
     tasks.spawn("dns", serving);
-    Ok(Some(port))
+    Ok(Some(bound))
 }
 
 #[cfg(test)]

@@ -13,6 +13,7 @@
 mod ai;
 mod any_node;
 mod backup;
+mod blocked_port;
 mod certificates;
 mod config_commands;
 mod config_conflicts;

@@ -149,6 +149,8 @@ pub struct HealthReport {
     pub is_read_replica: bool,
     #[prost(bool, tag = "12")]
     pub is_starved: bool,
+    #[prost(uint32, repeated, tag = "13")]
+    pub blocked_ports: ::prost::alloc::vec::Vec<u32>,
     /// Absent if the sender has heard no leader lately.
     #[prost(oneof = "health_report::Leader", tags = "2, 3")]
     pub leader: ::core::option::Option<health_report::Leader>,

@@ -28,6 +28,7 @@ use domain::base::Name;
 use fastrand::Rng;
 pub use query::DnsTransport;
 pub use resolver::{QueryOutcome, ResolveContext, Resolver};
+use roster_engine::serving::ClientPort;
 use roster_runtime::{
     Runtime,
     metrics::{Counter, names},
@@ -35,7 +36,7 @@ use roster_runtime::{
 };
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
-use tokio::{net::TcpListener, sync::watch, task::JoinSet};
+use tokio::{net::TcpListener, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use crate::dns::{rate_limit::SourceRateLimit, udp::UdpSocket};
@@ -99,23 +100,8 @@ impl<'de> Deserialize<'de> for ZoneName {
     }
 }
 
-/// The port of a running DNS server.
-#[derive(Clone, Debug)]
-pub struct DnsPort {
-    /// The address for UDP and TCP.
-    pub address: SocketAddr,
-    is_open: watch::Receiver<bool>,
-}
-
-impl DnsPort {
-    /// Returns when the port is open, or the server has stopped.
-    pub async fn opened(&mut self) {
-        let _ = self.is_open.wait_for(|is_open| *is_open).await;
-    }
-}
-
-/// Creates the DNS server. Returns its port, and the future that answers queries until `stop` is
-/// cancelled. Fails if the port cannot be opened.
+/// Creates the DNS server. Returns its address, and the future that answers queries until `stop`
+/// is cancelled. Fails if the port cannot be opened.
 ///
 /// The port is closed while the node has no data to serve. Resolvers skip a closed port, but
 /// CoreDNS caches a SERVFAIL, and nginx stops resolving after one.
@@ -124,23 +110,21 @@ pub fn open(
     settings: &DnsSettings,
     runtime: Arc<Runtime>,
     stop: CancellationToken,
-) -> io::Result<(DnsPort, impl Future<Output = ()> + use<>)> {
+) -> io::Result<(SocketAddr, impl Future<Output = ()> + use<>)> {
     let (tcp, udp) = listen(SocketAddr::new(host, settings.port))?;
     let address = tcp.local_addr()?;
     udp::check_buffers(&udp)?;
     tracing::info!(%address, "answers DNS queries");
 
     let responder = Arc::new(Responder::new(settings, runtime.clone()));
-    let (open_signal, is_open) = watch::channel(false);
     let serving = async move {
         let mut bound = Some((tcp, udp));
         loop {
-            let opened = runtime.open_port(address, bound.take(), listen);
+            let opened = runtime.open_port(ClientPort::Dns, address, bound.take(), listen);
             let Some((tcp, udp)) = stop.run_until_cancelled(opened).await else {
                 return;
             };
 
-            open_signal.send_replace(true);
             let closed = runtime.wait_for_policy(|policy| !policy.is_open());
             serve(
                 tcp,
@@ -149,10 +133,9 @@ pub fn open(
                 stop.run_until_cancelled(closed),
             )
             .await;
-            open_signal.send_replace(false);
         }
     };
-    Ok((DnsPort { address, is_open }, serving))
+    Ok((address, serving))
 }
 
 /// Answers queries on all sockets until `stop` completes or the task of a socket ends. Passes on

@@ -20,7 +20,7 @@ use crate::{
     node::{Poll, Write, WriteOperation},
     push::{EncodedPushes, PushNo},
     registry::{ClientNo, ServiceNo},
-    serving::RaftFacts,
+    serving::{ClientPort, PortState, RaftFacts},
 };
 
 /// One event: a request, or a change of a connection or of the cluster. Addresses of members are
@@ -131,6 +131,8 @@ pub enum Input {
     FindExpired { after: Option<ServiceNo> },
     /// What the Raft group knows of this node from now on. The serving policy depends on it.
     Raft(RaftFacts),
+    /// The state of a port from now on. Readiness depends on it.
+    Port(ClientPort, PortState),
     /// Whether this node is a voter, and the other voters have a quorum without it. Until the first
     /// such input the node assumes so.
     QuorumWithoutThisNode(bool),

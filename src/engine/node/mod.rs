@@ -60,7 +60,7 @@ use crate::{
         Change, ClientNo, NamespaceSizes, Registry, RegistryLimits, RegistrySize, ServiceNo,
         TraceEntry,
     },
-    serving::{RaftFacts, ServingPolicy},
+    serving::{PortFacts, RaftFacts, ServingPolicy},
     task::DelayedTasks,
 };
 
@@ -194,6 +194,8 @@ pub struct Node {
     policy: Arc<ServingPolicy>,
     /// The last [`Input::Raft`].
     raft_facts: RaftFacts,
+    /// The last [`Input::Port`] of each port.
+    ports: PortFacts,
     /// The last [`Input::QuorumWithoutThisNode`].
     has_quorum_without_this_node: bool,
     members: Members,
@@ -269,6 +271,7 @@ impl Node {
         let mut node = Self {
             policy: Arc::default(),
             raft_facts: RaftFacts::default(),
+            ports: PortFacts::default(),
             has_quorum_without_this_node: true,
             startup_sync_timeout: settings.startup_sync_timeout,
             members: Members::new(settings.member, this, address, &peers, joins),
@@ -461,7 +464,11 @@ impl Node {
             }
             Input::CeilingStored(ceiling) => self.ceiling_stored(now, ceiling),
 
-            // Load and settings.
+            // Load, ports and settings.
+            Input::Port(port, state) => {
+                self.ports.set(port, state);
+                self.update_policy(now.tick);
+            }
             Input::QueueDelay(delay) => {
                 self.beats.queue_delay = delay;
                 self.push.queue_delay = delay;

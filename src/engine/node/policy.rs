@@ -48,6 +48,7 @@ impl Node {
         let node = NodeFacts {
             phase: cluster.phase,
             raft: &self.raft_facts,
+            ports: &self.ports,
             is_cut_off: cluster.is_cut_off(),
             awaits_registrations: self.members.registration_wait.is_active(),
         };
@@ -77,10 +78,12 @@ impl Node {
     }
 }
 
-/// Whether a member is reachable, and reports that it answers from its persistent data. A member
-/// without a report does not count, because unknown is not healthy.
+/// Whether a member is reachable, and reports that it answers from its persistent data and has its
+/// ports. A member without a report does not count, because unknown is not healthy.
 fn serves_everything(member: &Member) -> bool {
     member.peer.state == MemberState::Up
         && member.peer.phase == Phase::Serving
-        && member.health().is_some_and(|report| report.is_recovered)
+        && member
+            .health()
+            .is_some_and(|report| report.is_recovered && report.blocked_ports.is_empty())
 }

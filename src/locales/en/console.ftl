@@ -408,6 +408,7 @@ node-untrusted = Untrusted
 node-store-failed = Store failed
 node-store-stalled = Store stalled
 node-starved = Starved of CPU
+node-port-blocked = Port blocked
 node-read-replica = Read replica
 node-cut-off = Cut off
 node-stopping = Stopping

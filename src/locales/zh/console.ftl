@@ -408,6 +408,7 @@ node-untrusted = 数据不可信
 node-store-failed = 存储故障
 node-store-stalled = 存储无响应
 node-starved = CPU 不足
+node-port-blocked = 端口被占用
 node-read-replica = 只读副本
 node-cut-off = 已隔离
 node-stopping = 停止中

@@ -100,6 +100,7 @@ impl Finding {
             FindingKind::NoGroup,
             FindingKind::StoreStalled,
             FindingKind::Starved,
+            FindingKind::PortBlocked,
             FindingKind::NoLeader,
             FindingKind::AccessLost,
         ];
@@ -810,6 +811,7 @@ impl Ops {
 
         let mut findings = Vec::new();
         findings.extend(self.check_members(language, &health));
+        findings.extend(self.check_ports(language));
         findings.extend(self.check_raft(language, &health));
         findings.extend(self.check_registration_wait(language));
         findings.extend(self.check_memory(language));
@@ -909,6 +911,20 @@ impl Ops {
         }
         if let Some(member) = &group.member {
             findings.extend(check_version(language, member));
+        }
+        findings
+    }
+
+    /// Checks that this node has opened its ports again after it closed them.
+    fn check_ports(&self, language: Language) -> Vec<Finding> {
+        let address = &self.cluster().address;
+
+        let mut findings = Vec::new();
+        for blocked in &self.policy().blocked_ports {
+            let (port, error) = (blocked.number.to_string(), blocked.cause.to_string());
+            let problem = phrase!(language, "port-blocked", address, port, error);
+            let advice = phrase!(language, "free-port", port);
+            findings.push(Finding::serious(FindingKind::PortBlocked, problem, advice));
         }
         findings
     }

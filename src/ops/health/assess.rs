@@ -74,6 +74,8 @@ impl Observation {
             HealthState::Starting
         } else if !report.has_joined {
             HealthState::Joining
+        } else if !report.blocked_ports.is_empty() {
+            HealthState::PortBlocked
         } else if report.is_cut_off {
             HealthState::CutOff
         } else if !report.has_leader() {
@@ -119,6 +121,11 @@ pub(super) fn assess(nodes: &[Observation], voter_sets: Vec<Vec<CompactString>>)
             can_vote: health.is_voter(&node.address) && can_vote(state),
             has_leader: node.report.as_ref().is_some_and(HealthReport::has_leader),
             unreachable: node.unreachable.clone(),
+            blocked_ports: node
+                .report
+                .as_ref()
+                .map(|report| report.blocked_ports.clone())
+                .unwrap_or_default(),
             ..NodeHealth::default()
         });
     }
@@ -237,7 +244,7 @@ fn is_listed(node: &NodeHealth, observed: &Observation) -> bool {
     match node.state {
         HealthState::Down => observed.silent_for < Some(UNLIST_MILLIS),
         HealthState::Untrusted | HealthState::StoreFailed | HealthState::Joining => node.ready,
-        _ => true,
+        _ => node.ready || node.blocked_ports.is_empty(),
     }
 }
 

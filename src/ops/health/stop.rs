@@ -15,6 +15,9 @@ pub enum StopBlocker {
     /// Even if all other voters are healthy, they are no quorum.
     #[error("a cluster with fewer than three voters has no quorum without it")]
     TooFewVoters,
+    /// A node does not start unless it can bind all its ports.
+    #[error("it could not start again, because it cannot open port {0}; `roster doctor` says why")]
+    PortBlocked(u16),
     /// Persistent data cannot be changed.
     #[error("the cluster is read-only; `roster doctor` says why")]
     ReadOnly,
@@ -46,6 +49,9 @@ pub fn check_stop(
     confirmed: &[CompactString],
 ) -> Result<(), StopBlocker> {
     let node = health.node(address).ok_or(StopBlocker::NotAMember)?;
+    if let Some(port) = node.blocked_ports.first() {
+        return Err(StopBlocker::PortBlocked(*port));
+    }
 
     // A node with a failed store has no vote to lose, and only a restart gives it one.
     if health.is_voter(address) && node.state != HealthState::StoreFailed {

@@ -1,4 +1,4 @@
-use roster_engine::serving::{NodeFacts, PeerSummary, RaftFacts, serving_policy};
+use roster_engine::serving::{NodeFacts, PeerSummary, PortFacts, RaftFacts, serving_policy};
 use roster_model::StoreState;
 use roster_schema::{
     ClusterVerdict::{Degraded, NoQuorum},
@@ -78,6 +78,7 @@ impl Scenario {
             awaits_registrations: false,
             phase: Phase::Serving,
             raft: &raft,
+            ports: &PortFacts::default(),
             is_cut_off: false,
         };
 
@@ -301,4 +302,29 @@ fn the_list_of_servers_is_never_empty() {
         cluster.report(index).is_ready = false;
         assert_eq!(cluster.select(|node| node.listed), listed);
     }
+}
+
+#[test]
+fn a_node_with_a_blocked_port_votes_but_halts_a_rollout() {
+    for (voters, stoppable) in [("abc", ""), ("abcde", "acde")] {
+        let mut cluster = Scenario::healthy(voters, "b");
+        cluster.report(1).blocked_ports = vec![9848];
+        cluster.report(1).is_ready = false;
+
+        assert_eq!(cluster.states()[1], HealthState::PortBlocked);
+        assert_eq!(cluster.verdict().0, ClusterVerdict::Degraded);
+        assert_eq!(cluster.select(|node| node.can_vote), voters);
+        assert_eq!(cluster.select(|node| !node.listed), "b");
+        assert_eq!(cluster.stoppable(voters), stoppable);
+    }
+}
+
+#[test]
+fn a_failed_store_is_no_reason_to_stop_a_node_that_could_not_start_again() {
+    let mut cluster = Scenario::healthy("abc", "a");
+    cluster.report(1).store = StoreState::Failed;
+    assert_eq!(cluster.stoppable("abc"), "b");
+
+    cluster.report(1).blocked_ports = vec![9848];
+    assert_eq!(cluster.stoppable("abc"), "");
 }

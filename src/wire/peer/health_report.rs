@@ -3,9 +3,15 @@
 use roster_model::{HealthReport, LeaderContact, StoreState};
 
 use crate::{
-    peer::{MessageError, error::checked_text},
+    peer::{
+        MessageError,
+        error::{at_most, checked_text},
+    },
     proto::peer::{self as proto, health_report::Leader},
 };
+
+/// More ports than a node has.
+const MAX_BLOCKED_PORTS: usize = 16;
 
 pub(super) fn encode_report(report: &HealthReport) -> proto::HealthReport {
     let store = match report.store {
@@ -33,6 +39,12 @@ pub(super) fn encode_report(report: &HealthReport) -> proto::HealthReport {
         is_cut_off: report.is_cut_off,
         is_read_replica: report.is_read_replica,
         is_starved: report.is_starved,
+        blocked_ports: report
+            .blocked_ports
+            .iter()
+            .copied()
+            .map(u32::from)
+            .collect(),
     }
 }
 
@@ -61,6 +73,12 @@ pub(super) fn decode_report(
         }
     };
 
+    at_most(MAX_BLOCKED_PORTS, "ports", report.blocked_ports.len())?;
+    let mut blocked_ports = Vec::new();
+    for port in &report.blocked_ports {
+        blocked_ports.push(u16::try_from(*port).map_err(|_| MessageError::Range("a port"))?);
+    }
+
     Ok(Some(HealthReport {
         store,
         leader,
@@ -73,5 +91,6 @@ pub(super) fn decode_report(
         is_cut_off: report.is_cut_off,
         is_read_replica: report.is_read_replica,
         is_starved: report.is_starved,
+        blocked_ports,
     }))
 }

@@ -236,8 +236,9 @@ fn health_report() -> impl Strategy<Value = HealthReport> {
         Just(LeaderContact::LostQuorum),
         text().prop_map(|address| LeaderContact::Follows(address.into()))
     ];
-    (store, leader, any::<u64>(), any::<[bool; 8]>()).prop_map(|(store, leader, applied, flags)| {
-        HealthReport {
+    let ports = proptest::collection::vec(any::<u16>(), 0..3);
+    (store, leader, any::<u64>(), any::<[bool; 8]>(), ports).prop_map(
+        |(store, leader, applied, flags, blocked_ports)| HealthReport {
             store,
             leader,
             applied,
@@ -249,8 +250,9 @@ fn health_report() -> impl Strategy<Value = HealthReport> {
             is_ready: flags[5],
             is_read_replica: flags[6],
             is_starved: flags[7],
-        }
-    })
+            blocked_ports,
+        },
+    )
 }
 
 fn status() -> impl Strategy<Value = InstanceHealth> {

@@ -177,6 +177,7 @@ fn readiness(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
         .map(|problem| problem.kind().name());
     let cause = cause.or_else(|| match call.api.own_health() {
         HealthState::StoreFailed => Some("store-failed"),
+        _ if !call.api.policy().blocked_ports.is_empty() => Some("port-blocked"),
         HealthState::CutOff => Some("cut-off"),
         HealthState::ReadReplica => Some("read-replica"),
         _ => None,

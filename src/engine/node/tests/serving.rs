@@ -102,6 +102,28 @@ fn nodes_that_find_the_same_trouble_one_after_the_other_keep_their_clients() {
 }
 
 #[test]
+fn a_fenced_node_keeps_its_clients_until_the_better_node_has_its_ports() {
+    let mut nodes = healthy_cluster();
+    nodes.kill(2);
+    nodes.publish(0, "provider", "s", 1);
+    let report = HealthReport {
+        is_recovered: true,
+        blocked_ports: vec![9848],
+        ..HealthReport::default()
+    };
+    nodes.handle(1, Input::Health(report));
+    nodes.pass(1_500);
+
+    set_facts(&mut nodes, 0, fenced(Fence::Unreadable));
+    nodes.pass(20_000);
+    assert!(nodes.moves.is_empty());
+
+    set_facts(&mut nodes, 1, data_state(DataState::Current));
+    nodes.pass(7_000);
+    assert_eq!(nodes.moves.len(), 1);
+}
+
+#[test]
 fn a_fenced_node_moves_its_clients_when_a_better_node_appears() {
     let mut nodes = healthy_cluster();
     for index in 0..3 {
