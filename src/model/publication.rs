@@ -136,8 +136,8 @@ pub struct Publication {
     /// When it was published.
     pub published: HybridTime,
     /// If two clients publish the same address, lists show the higher rank. It is the time at which
-    /// the client connected, or just above the publications that it had to outrank. Only
-    /// [`Publication::rerank`] changes it.
+    /// the client connected, or just above the publications that it had to outrank. A hidden
+    /// registration keeps its place when its client moves. Only [`Publication::rerank`] changes it.
     pub rank: SteadyTime,
     /// Whether it expires without heartbeats.
     pub beating: bool,

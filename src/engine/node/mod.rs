@@ -31,7 +31,12 @@ mod suspicion;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, net::IpAddr, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
+    sync::Arc,
+    time::Duration,
+};
 
 use compact_str::CompactString;
 pub use dry_run::DryRun;
@@ -213,6 +218,8 @@ pub struct Node {
     /// The publications that have outlived their successors, each with the cause to record when it
     /// is removed too. If its node was reachable then, so that it may be alive, the time is kept.
     successor_ends: BTreeMap<(ServiceNo, ClientNo), (Option<Tick>, Cause)>,
+    /// The local publications whose rank is that of their program's earlier connection.
+    kept_ranks: BTreeSet<(ServiceNo, ClientNo)>,
     proxy_outages: ProxyOutages,
     cluster_version: ClusterVersion,
     /// While a forwarded write is applied: the time at which the first node received it. Its
@@ -282,6 +289,7 @@ impl Node {
             evacuator: Evacuator::default(),
             holds: BTreeMap::new(),
             reconnected: BTreeMap::new(),
+            kept_ranks: BTreeSet::new(),
             successor_ends: BTreeMap::new(),
             proxy_outages: ProxyOutages::default(),
             cluster_version: ClusterVersion::FIRST,

@@ -12,7 +12,7 @@ use roster_model::{
 
 use crate::{
     node::{Input, Node, NodeError, Reply},
-    registry::Requested,
+    registry::{ClientNo, Requested, ServiceNo},
 };
 
 /// A change of what a client publishes for a service. One node may forward it to another.
@@ -170,8 +170,10 @@ impl Node {
 
         let beating = heartbeats == Heartbeats::Expected;
         let registered_at = self.generate_ids(now, service, content.instances_mut());
-        let rank = self.rank_of_registration(now, client, service, &content);
         let numbers = self.registry.numbers(service, client);
+        let kept_rank = numbers.and_then(|location| self.rank_of_repetition(location, &content));
+        let rank =
+            kept_rank.unwrap_or_else(|| self.rank_of_registration(now, client, service, &content));
         let is_first = numbers
             .is_none_or(|(service, client)| self.registry.publisher(service, client).is_none());
         let is_batch = matches!(content, Published::Batch(_));
@@ -185,6 +187,11 @@ impl Node {
         let (service_no, client_no) = self.change(now, Cause::of_write(client), |registry| {
             registry.register(client, service, publication)
         })?;
+        if kept_rank.is_some() {
+            self.kept_ranks.insert((service_no, client_no));
+        } else {
+            self.kept_ranks.remove(&(service_no, client_no));
+        }
         if is_first {
             self.address_reuse
                 .registered(now.tick, (service_no, client_no), &self.registry);
@@ -231,6 +238,50 @@ impl Node {
         self.change(now, Cause::Client, |registry| {
             registry.resolve_ending_overrides(service, client, instances, requested);
         });
+    }
+
+    /// The rank of a registration that only repeats a hidden one, because its program has
+    /// reconnected. It stays behind the newer client, so that a move changes no list. `None` for
+    /// any other registration.
+    ///
+    /// The old connection may still look open, because SDKs register again faster than its node
+    /// reports the close.
+    fn rank_of_repetition(
+        &self,
+        (service, client): (ServiceNo, ClientNo),
+        content: &Published,
+    ) -> Option<SteadyTime> {
+        if let Some(own) = self.registry.publisher(service, client) {
+            let is_kept = self.kept_ranks.contains(&(service, client))
+                && is_repetition(content, own.instances());
+            return is_kept.then_some(own.publication.rank);
+        }
+
+        let client = self.registry.client(client);
+        if client.id.is_address() {
+            return None;
+        }
+        let others = self
+            .registry
+            .overlapping(service, &client.id, content.instances());
+
+        let repeated = others
+            .iter()
+            .filter(|other| {
+                !other.client.id.is_address()
+                    && other.client.attributes() == client.attributes()
+                    && is_repetition(content, other.instances())
+            })
+            .max_by_key(|other| other.order())?;
+        let newer = others
+            .iter()
+            .filter(|other| other.order() > repeated.order())
+            .min_by_key(|other| other.order())?;
+
+        // With an equal rank, the later time of the registration still makes it the successor.
+        let rank = repeated.publication.rank;
+        let has_gap = rank.next() < newer.publication.rank;
+        Some(if has_gap { rank.next() } else { rank })
     }
 
     /// The rank of a new registration, which decides what lists show if two clients publish the
@@ -348,4 +399,18 @@ impl Node {
         }
         published
     }
+}
+
+/// Whether `content` has the same instances as an earlier registration. Their ids do not count,
+/// because nodes generate new ones for each registration.
+fn is_repetition(content: &Published, earlier: &[Instance]) -> bool {
+    let instances = content.instances();
+    instances.len() == earlier.len()
+        && instances.iter().zip(earlier).all(|(instance, earlier)| {
+            let with_earlier_id = Instance {
+                id: earlier.id.clone(),
+                ..instance.clone()
+            };
+            with_earlier_id == *earlier
+        })
 }

@@ -144,7 +144,9 @@ impl Node {
             let has_connection = !own.client.id.is_address();
             let is_hidden = own.publication.rank <= theirs.rank;
             let connected_later = connected_at > theirs.rank + limits::STEADY_SKEW_MILLIS;
-            let is_wrongly_hidden = has_connection && is_hidden && connected_later;
+            let has_only_moved = self.kept_ranks.contains(&(service, own.client.number));
+            let is_wrongly_hidden =
+                has_connection && is_hidden && connected_later && !has_only_moved;
             if !is_wrongly_hidden {
                 continue;
             }
@@ -250,6 +252,7 @@ impl Node {
 
             let mut predecessor_cause = Cause::Replaced;
             if current.is_none() {
+                self.kept_ranks.remove(&(service, ended.client.number));
                 predecessor_cause = Cause::after_successor(cause);
                 self.note_successor_end(now.tick, service, &ended, &predecessor_cause);
             }

@@ -17,6 +17,7 @@ mod invariants;
 mod loading;
 mod membership;
 mod merge;
+mod moves;
 mod nodes;
 mod non_voters;
 mod overload;
