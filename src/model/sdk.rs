@@ -57,6 +57,8 @@ pub struct SdkProfile {
     /// Whether the client sometimes connects twice after a lost connection. It then cancels the
     /// streams of the first new connection, even if it has just registered on it.
     pub reconnects_twice: bool,
+    /// Whether the client runs only on a JVM, so that a restart of its application takes seconds.
+    pub needs_jvm: bool,
     /// Whether the client repeats a registration or subscription that a node has rejected.
     pub repeats_rejected_requests: bool,
     /// Whether the client sends health checks while it is idle, so that silence shows a fault.
@@ -83,6 +85,7 @@ const UNKNOWN: SdkProfile = SdkProfile {
     needs_reset_target: false,
     handles_stream_errors: true,
     reconnects_twice: false,
+    needs_jvm: false,
     repeats_rejected_requests: true,
     sends_health_checks: false,
     answers_detection: false,
@@ -100,6 +103,12 @@ const JAVA: SdkProfile = SdkProfile {
     answers_detection: true,
     message_limit: limits::LARGE_CLIENT_MESSAGE_BYTES,
     ..UNKNOWN
+};
+
+/// Later versions can be compiled into a native image, which starts within milliseconds.
+const JAVA_BEFORE_2_2: SdkProfile = SdkProfile {
+    needs_jvm: true,
+    ..JAVA
 };
 
 const GO: SdkProfile = SdkProfile {
@@ -208,6 +217,7 @@ impl SdkProfile {
     pub fn of(agent: &str) -> &'static Self {
         match Sdk::of(agent) {
             Sdk::Java if agent == "Nacos-Java-Client:v1.0.0" => &NODE,
+            Sdk::Java if agent.contains(":v") && !has_version(agent, [2, 2]) => &JAVA_BEFORE_2_2,
             Sdk::Python if !has_version(agent, [3, 2]) => &PYTHON_BEFORE_3_2,
             Sdk::Other if agent.starts_with("Roster-Bench:") => &LOAD_GENERATOR,
             sdk => sdk.profile(),

@@ -249,7 +249,8 @@ fn is_other_program(old: &Publisher, new: &Publisher) -> bool {
             dubbo_application(old_instance),
             dubbo_application(new_instance),
         )
-        || (is_spring_cloud(old_instance) && is_spring_cloud(new_instance))
+        // Spring Cloud names the service after the application.
+        || (old_instance.is_from_spring_cloud() && new_instance.is_from_spring_cloud())
 }
 
 /// Whether both names are known, and differ. SDKs send `unknown` or `-` if they have no name.
@@ -261,9 +262,4 @@ fn are_different_names(old: &str, new: &str) -> bool {
 /// The name of the application in the metadata of a Dubbo interface. Empty for other instances.
 fn dubbo_application(instance: &Instance) -> &str {
     instance.metadata.get("application").unwrap_or_default()
-}
-
-/// Whether Spring Cloud has registered the instance. It names the service after the application.
-fn is_spring_cloud(instance: &Instance) -> bool {
-    instance.metadata.get("preserved.register.source") == Some("SPRING_CLOUD")
 }

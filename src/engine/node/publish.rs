@@ -12,7 +12,7 @@ use roster_model::{
 
 use crate::{
     node::{Input, Node, NodeError, Reply},
-    registry::{ClientNo, Requested, ServiceNo},
+    registry::{ClientNo, Registrant, Requested, ServiceNo},
 };
 
 /// A change of what a client publishes for a service. One node may forward it to another.
@@ -165,7 +165,8 @@ impl Node {
             self.registry
                 .check_registration(client, service, &content)?;
             let requested = self.requested_here(now, source);
-            self.resolve_ending_overrides(now, service, client, content.instances(), requested);
+            let registrant = self.local_registrant(now, client);
+            self.resolve_ending_overrides(now, service, registrant, content.instances(), requested);
         }
 
         let beating = heartbeats == Heartbeats::Expected;
@@ -225,13 +226,24 @@ impl Node {
         }
     }
 
+    /// Describes a client of this node. One over HTTP may not exist before its registration.
+    fn local_registrant<'a>(&self, now: Now, id: &'a ClientId) -> Registrant<'a> {
+        let client = self.registry.client_no(id);
+        let client = client.map(|client| self.registry.client(client));
+        Registrant {
+            id,
+            program: client.map_or(0, |client| client.attributes().program()),
+            connected: self.steady_time(client.map_or(now.tick, |client| client.since)),
+        }
+    }
+
     /// Keeps or ends the overrides of recently deregistered `instances`, before `client` registers
     /// them.
     pub(super) fn resolve_ending_overrides(
         &mut self,
         now: Now,
         service: &ServiceKey,
-        client: &ClientId,
+        client: Registrant<'_>,
         instances: &[Instance],
         requested: Requested,
     ) {

@@ -7,7 +7,7 @@ use roster_model::{
 use crate::{
     distro::Distro,
     node::Node,
-    registry::{ClientNo, Publisher, Requested, ServiceNo, SharedPublisher},
+    registry::{ClientNo, Publisher, Registrant, Requested, ServiceNo, SharedPublisher},
 };
 
 impl Node {
@@ -43,7 +43,8 @@ impl Node {
             && self.registry.may_have_ending_overrides(service)
         {
             let instances = publication.content.instances();
-            self.resolve_ending_overrides(now, service, client, instances, requested);
+            let registrant = Registrant::of(client, &state.attributes, publication);
+            self.resolve_ending_overrides(now, service, registrant, instances, requested);
         }
 
         let cause = self.replica_cause(state);

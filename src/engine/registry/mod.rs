@@ -75,7 +75,7 @@ pub use history::{RevisionError, StateHash};
 pub use hosts::{HostedService, MaintenanceMark};
 pub use listener_departures::DepartedListener;
 pub use listener_table::{HeldContent, ListenerTable, ListeningClient, LongPollEntry};
-pub(crate) use overrides::Requested;
+pub(crate) use overrides::{Registrant, Requested};
 use quota::InstanceQuota;
 pub use record::{DrainMark, address};
 use roster_model::{

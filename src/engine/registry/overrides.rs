@@ -4,7 +4,8 @@
 //! has it removed from the Raft group (`cluster/raft/requests/expiry.rs`).
 //!
 //! Spring Cloud Alibaba deregisters and registers again after a config refresh. So the override
-//! ends only after a grace period, or as soon as another client registers the address.
+//! ends only after a grace period, or as soon as another process registers the address. The same
+//! process may come over a new connection, see [`ExpectedReconnect`].
 //!
 //! After any other end of a registration the same process may come back, so the override stays, and
 //! the next registration *inherits* it.
@@ -15,8 +16,8 @@ use std::{
 };
 
 use roster_model::{
-    Address, Amendment, ClientId, CommittedChange, CommittedKey, EventKind, Instance, Millis,
-    ServiceKey, SteadyTime, limits,
+    Address, Amendment, Attributes, ClientId, CommittedChange, CommittedKey, EventKind, Instance,
+    Millis, Override, Publication, Sdk, ServiceKey, SteadyTime, limits,
 };
 
 use crate::registry::{
@@ -25,6 +26,9 @@ use crate::registry::{
 
 /// How long an override outlives the deregistration of its instance.
 const GRACE_MILLIS: Millis = 5_000;
+/// No Spring application on a JVM stops, starts and connects within this time. A refresh takes
+/// about a third of it.
+const RESTART_MILLIS: Millis = 1_500;
 
 /// When and from where a client registered or deregistered.
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +40,77 @@ pub(crate) struct Requested {
     pub(crate) is_local: bool,
 }
 
+/// A client that registers an address.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Registrant<'a> {
+    pub(crate) id: &'a ClientId,
+    /// See [`Attributes::program`].
+    pub(crate) program: u64,
+    /// When it opened its connection.
+    pub(crate) connected: SteadyTime,
+}
+
+impl<'a> Registrant<'a> {
+    /// The client of a publication. Its rank tells all nodes the same time of connection.
+    pub(crate) fn of(id: &'a ClientId, attributes: &Attributes, publication: &Publication) -> Self {
+        Self {
+            id,
+            program: attributes.program(),
+            connected: publication.rank,
+        }
+    }
+}
+
+/// The new connection that Spring Cloud Alibaba opens during a refresh, after it has deregistered
+/// and closed the old one.
+///
+/// The protocol has no id for a process, so only time tells a refresh from a restart. An override
+/// that withdraws the instance would keep a new process out of service for good. It therefore stays
+/// only if a restart cannot have been as fast.
+#[derive(Clone, Copy, Debug)]
+struct ExpectedReconnect {
+    program: u64,
+    /// How long after the deregistration the connection may open.
+    within: Millis,
+}
+
+impl ExpectedReconnect {
+    /// `None` if no other connection of the client of `before` may keep the override.
+    fn after(before: &Publisher, value: &Override) -> Option<Self> {
+        let attributes = before.client.attributes();
+        let is_spring_cloud = attributes.sdk() == Sdk::Java
+            && before
+                .instances()
+                .first()
+                .is_some_and(Instance::is_from_spring_cloud);
+        if before.client.id.is_address() || !is_spring_cloud {
+            return None;
+        }
+
+        let withdraws = value.enabled == Some(false) || value.weight == Some(0.0);
+        if withdraws && !attributes.profile().needs_jvm {
+            return None;
+        }
+        Some(Self {
+            program: attributes.program(),
+            within: if withdraws {
+                RESTART_MILLIS
+            } else {
+                GRACE_MILLIS
+            },
+        })
+    }
+
+    fn matches(self, client: Registrant<'_>, deregistered: SteadyTime) -> bool {
+        // Two connections that were open at the same time belong to different processes.
+        let came_later = client.connected >= deregistered;
+        !client.id.is_address()
+            && client.program == self.program
+            && came_later
+            && client.connected <= deregistered + self.within
+    }
+}
+
 /// The override of a deregistered instance that has not ended yet.
 #[derive(Debug)]
 pub(super) struct EndingOverride {
@@ -43,19 +118,27 @@ pub(super) struct EndingOverride {
     set_at: SteadyTime,
     client: ClientId,
     deregistration: Requested,
+    reconnect: Option<ExpectedReconnect>,
 }
 
 impl EndingOverride {
     /// Whether the process that deregistered has made this registration, within the grace period.
-    fn is_kept_by(&self, client: &ClientId, registration: Requested) -> bool {
+    fn is_kept_by(&self, client: Registrant<'_>, registration: Requested) -> bool {
         // Over HTTP, each process that registers an address is the same client. Only the node that
         // takes the registration knows its source.
-        let has_other_source = client.is_address()
+        let has_other_source = client.id.is_address()
             && registration.is_local
             && registration.source != self.deregistration.source;
-        self.client == *client
-            && !has_other_source
+        let is_same_client = self.client == *client.id && !has_other_source;
+
+        (is_same_client || self.is_reconnect(client))
             && registration.at <= self.deregistration.at + GRACE_MILLIS
+    }
+
+    /// Whether `client` is a new connection of the process that deregistered.
+    fn is_reconnect(&self, client: Registrant<'_>) -> bool {
+        self.reconnect
+            .is_some_and(|expected| expected.matches(client, self.deregistration.at))
     }
 }
 
@@ -85,7 +168,7 @@ impl Registry {
     /// longer publishes.
     ///
     /// An override stays if another client already had the address when it was set, or if it was
-    /// set after a deregistration at another node. It ends at once if a newer client has the
+    /// set after a deregistration at another node. It ends at once if a newer process has the
     /// address, or if the instance was imported.
     pub(crate) fn end_overrides(
         &mut self,
@@ -113,20 +196,35 @@ impl Registry {
                 continue;
             }
 
-            let has_newer_client = view
+            let ending = EndingOverride {
+                set_at: value.at,
+                client: before.client.id.clone(),
+                deregistration: requested,
+                reconnect: ExpectedReconnect::after(before, value),
+            };
+
+            // The registration over a new connection may overtake the news of the deregistration.
+            let newest = view
                 .at(address.parts())
-                .any(|(publisher, _)| publisher.order() > before.order());
+                .map(|(publisher, _)| publisher)
+                .max_by_key(|publisher| publisher.order());
+            let newer = newest.filter(|publisher| publisher.order() > before.order());
+            if let Some(Publisher {
+                client,
+                publication,
+            }) = newer
+                && ending.is_reconnect(Registrant::of(&client.id, client.attributes(), publication))
+            {
+                continue;
+            }
+
+            let has_newer_client = newer.is_some();
             let key = CommittedKey::Override(service.clone(), address);
             if has_newer_client || before.client.id.origin().is_some() {
                 self.end_override(key, value.at);
                 continue;
             }
 
-            let ending = EndingOverride {
-                set_at: value.at,
-                client: before.client.id.clone(),
-                deregistration: requested,
-            };
             // Another node may only have missed the next registration. It waits for Raft to remove
             // the override, or for a registration to decide.
             if requested.is_local {
@@ -150,7 +248,7 @@ impl Registry {
     pub(crate) fn resolve_ending_overrides(
         &mut self,
         service: &ServiceKey,
-        client: &ClientId,
+        client: Registrant<'_>,
         instances: &[Instance],
         requested: Requested,
     ) {

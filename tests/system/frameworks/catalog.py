@@ -102,6 +102,16 @@ ALL = [
     Framework("sofarpc", Project("sofarpc"), failures_of_new_consumer=10),
 ]
 
+SPRING = next(framework for framework in ALL if framework.name == "spring")
+# This release closes its connection and opens a new one when a refresh changes certain settings.
+SPRING_HOXTON = Framework(
+    "spring-hoxton",
+    Project("spring-hoxton"),
+    config=Config(
+        "orders.yaml", "yaml", "spring.cloud.nacos.discovery.heart-beat-interval: {interval}\n"
+    ),
+)
+
 PARAMS = [
     pytest.param(framework, id=framework.name, marks=pytest.mark.needs(framework.project))
     for framework in ALL

@@ -150,10 +150,15 @@ class Shop:
         """Starts providers at the same time, and returns their ports."""
         ports = [str(free_port()) for _ in range(count)]
         for port in ports:
-            self.providers[port] = self._launch(Provider, port)
+            self.start_provider(port)
         for port in ports:
             self.providers[port].expect("READY", START)
         return ports
+
+    def start_provider(self, port):
+        """Starts a provider, and returns it without waiting until it is ready."""
+        self.providers[port] = self._launch(Provider, port)
+        return self.providers[port]
 
     def pop_provider(self):
         """Forgets the oldest provider, and returns it."""

@@ -8,12 +8,11 @@ from dataclasses import replace
 
 import pytest
 
-from frameworks.catalog import ALL, DUBBO, dubbo
+from frameworks.catalog import DUBBO, SPRING, dubbo
 from frameworks.shop import END, START, STEP, Shop
 from harness.commands import run
 from harness.waiting import wait_until
 
-SPRING = next(framework for framework in ALL if framework.name == "spring")
 # Dubbo refuses to register a loopback address, so the hosts have names.
 HOSTS = {"host-a": "127.0.0.2", "host-b": "127.0.0.3"}
 INTERFACE = "providers:shop.Orders::"

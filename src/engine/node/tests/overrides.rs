@@ -1,8 +1,8 @@
 //! When overrides end. No removal reaches the Raft group here, as in a cluster without a majority.
 
 use roster_model::{
-    Amended, Amendment, CloseReason, CommittedChange, CommittedValue, EventKind, MetadataOperation,
-    Proposal, Published, Requester,
+    Amended, Amendment, Attributes, CloseReason, CommittedChange, CommittedValue, EventKind,
+    MetadataOperation, Proposal, Published, Requester,
 };
 use roster_wire::peer::Message;
 
@@ -97,6 +97,108 @@ fn an_override_survives_if_the_same_connection_registers_again_within_five_secon
         nodes.pass(20_000);
         assert_eq!(shown(&mut nodes), [0; 3], "after {pause} ms");
     }
+}
+
+const HOXTON: &str = "Nacos-Java-Client:v2.1.0";
+
+fn connect(nodes: &mut Nodes, index: usize, client: &str, agent: &str, host: &str) {
+    let attributes = Attributes::new(agent, "").on_host(host);
+    nodes.handle(index, Input::Connect(client.into(), attributes));
+}
+
+fn register_spring(nodes: &mut Nodes, index: usize, client: &str) {
+    let mut content = one(1);
+    let label = ("preserved.register.source".into(), "SPRING_CLOUD".into());
+    content.instances_mut()[0].metadata = [label].into_iter().collect();
+    let registration = WriteOperation::Register(content);
+    nodes.handle(index, Input::write(client.into(), key("s"), registration));
+}
+
+/// Three nodes. The Spring application `old` of the first has an instance with an override.
+fn overridden_spring(agent: &str, enabled: Amended<bool>) -> Nodes {
+    let mut nodes = Nodes::start(3);
+    connect(&mut nodes, 0, "old", agent, "10.0.0.1");
+    register_spring(&mut nodes, 0, "old");
+    set(&mut nodes, &mut StandaloneMachine::default(), enabled);
+    nodes.pass(1_000);
+    nodes
+}
+
+fn deregister_and_close(nodes: &mut Nodes) {
+    deregister(nodes, 0, "old");
+    nodes.handle(0, Input::Disconnect("old".into(), CloseReason::StreamEnded));
+}
+
+/// Whether the nodes apply the override, once any grace period is over. They must agree.
+fn has_override(nodes: &mut Nodes) -> bool {
+    nodes.pass(10_000);
+    let applied = Vec::from_iter(nodes.nodes.iter().flatten().map(|node| {
+        let (_, view) = node.reader.views().listed(&key("s")).expect("listed");
+        view.available().iter().all(|listed| listed.weight > 1.0)
+    }));
+    assert_eq!(applied, [applied[0]; 3]);
+    applied[0]
+}
+
+#[test]
+fn spring_keeps_its_override_over_a_new_connection_but_a_restart_is_never_disabled() {
+    const NATIVE: &str = "Nacos-Java-Client:v2.2.1";
+    let (weighted, disabled) = (Amended::Unchanged, Amended::Set(false));
+
+    for (agent, enabled, pause, is_kept) in [
+        (HOXTON, weighted, 400, true),
+        (HOXTON, weighted, 4_500, true),
+        (HOXTON, weighted, 5_500, false),
+        (HOXTON, disabled, 400, true),
+        (HOXTON, disabled, 1_600, false),
+        (NATIVE, weighted, 400, true),
+        (NATIVE, disabled, 400, false),
+        ("Nacos-Go-Client:v2.3.5", weighted, 400, false),
+    ] {
+        for index in 0..2 {
+            let mut nodes = overridden_spring(agent, enabled);
+            deregister_and_close(&mut nodes);
+            nodes.pass(pause);
+            connect(&mut nodes, index, "new", agent, "10.0.0.1");
+            register_spring(&mut nodes, index, "new");
+
+            let case = format!("{agent}, {enabled:?}, after {pause} ms at node {index}");
+            assert_eq!(has_override(&mut nodes), is_kept, "{case}");
+        }
+    }
+}
+
+#[test]
+fn the_new_connection_of_spring_may_overtake_its_deregistration() {
+    for (pause, is_kept) in [(400, true), (1_600, false)] {
+        let mut nodes = overridden_spring(HOXTON, Amended::Set(false));
+        nodes.lost = |message| matches!(message, Message::Sync { .. });
+        deregister_and_close(&mut nodes);
+        nodes.pass(pause);
+        connect(&mut nodes, 1, "new", HOXTON, "10.0.0.1");
+        register_spring(&mut nodes, 1, "new");
+
+        nodes.lost = |_| false;
+        assert_eq!(has_override(&mut nodes), is_kept, "after {pause} ms");
+    }
+}
+
+#[test]
+fn a_process_on_another_host_or_with_an_earlier_connection_is_no_refresh() {
+    let mut nodes = overridden_spring(HOXTON, Amended::Set(false));
+    deregister_and_close(&mut nodes);
+    nodes.pass(400);
+    connect(&mut nodes, 1, "new", HOXTON, "10.0.0.2");
+    register_spring(&mut nodes, 1, "new");
+    assert!(!has_override(&mut nodes));
+
+    let mut nodes = overridden_spring(HOXTON, Amended::Set(false));
+    connect(&mut nodes, 1, "new", HOXTON, "10.0.0.1");
+    nodes.pass(100);
+    deregister_and_close(&mut nodes);
+    nodes.pass(400);
+    register_spring(&mut nodes, 1, "new");
+    assert!(!has_override(&mut nodes));
 }
 
 #[test]

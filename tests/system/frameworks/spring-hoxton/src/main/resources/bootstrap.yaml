@@ -1,0 +1,7 @@
+spring:
+  application:
+    name: orders
+  cloud:
+    nacos:
+      config:
+        file-extension: yaml
