@@ -182,6 +182,9 @@ pub enum Unavailability {
     /// The answer would be empty or incomplete, and the instances may be registered elsewhere.
     #[error("this node is cut off from its cluster and may be missing instances; ask another node")]
     CutOff,
+    /// The node does not have a config, which may be newer than its data.
+    #[error("this node does not have the config, but its data may be outdated; ask another node")]
+    Outdated,
     /// The answer would be empty or incomplete, and the instances may be about to register again.
     #[error(
         "this cluster was just restored, and waits for instances to register again; try again later"
@@ -254,6 +257,8 @@ pub struct ServingPolicy {
     pub clients: Clients,
     /// Whether an empty list may only mean that the instances are at nodes that this one misses.
     pub distrusts_empty_lists: bool,
+    /// Whether a config that the node does not have may only be newer than its data.
+    pub distrusts_missing_configs: bool,
     /// Whether an empty list may only mean that the instances have not registered again since a
     /// restore or a recovery.
     pub awaits_registrations: bool,
@@ -270,6 +275,7 @@ impl Default for ServingPolicy {
             ephemeral: Access::Serve,
             clients: Clients::Accept,
             distrusts_empty_lists: false,
+            distrusts_missing_configs: false,
             awaits_registrations: false,
             is_ready: true,
             blocked_ports: Vec::new(),
@@ -329,6 +335,9 @@ pub fn serving_policy(node: NodeFacts<'_>, peers: PeerSummary) -> ServingPolicy 
         ephemeral,
         clients,
         distrusts_empty_lists: node.is_cut_off,
+        distrusts_missing_configs: node.is_cut_off
+            || node.raft.is_stuck
+            || node.raft.data == DataState::Stale,
         awaits_registrations: node.awaits_registrations,
     }
 }
@@ -388,6 +397,18 @@ impl ServingPolicy {
             return Err(NodeError::Unavailable(Unavailability::CutOff));
         }
         self.check_registered(service)
+    }
+
+    /// Fails unless the node may say that a config does not exist. Take the policy before the
+    /// configs, because the node may catch up in between.
+    ///
+    /// Most SDKs do not ask this. After an error, their applications would not start without a
+    /// config that is optional.
+    pub fn check_missing_config(&self) -> Result<(), NodeError> {
+        if self.distrusts_missing_configs {
+            return Err(NodeError::Unavailable(Unavailability::Outdated));
+        }
+        Ok(())
     }
 
     /// Whether a stream must not be sent a list of this service if that has no available instance.
@@ -497,6 +518,17 @@ mod tests {
                 policy.check_empty_list(None).is_err(),
                 node.is_cut_off || node.awaits_registrations
             );
+        });
+    }
+
+    #[test]
+    fn only_a_node_that_keeps_up_says_that_a_config_does_not_exist() {
+        for_all_facts(|node, _, policy| {
+            let keeps_up =
+                node.raft.data == DataState::Current && !node.raft.is_stuck && !node.is_cut_off;
+            if policy.persistent.is_served() {
+                assert_eq!(policy.check_missing_config().is_ok(), keeps_up, "{node:?}");
+            }
         });
     }
 

@@ -59,6 +59,9 @@ pub struct SdkProfile {
     pub reconnects_twice: bool,
     /// Whether the client runs only on a JVM, so that a restart of its application takes seconds.
     pub needs_jvm: bool,
+    /// Whether the client answers a failed config query over gRPC from its snapshot, and otherwise
+    /// as if the config did not exist. Other clients pass the error on to their application.
+    pub tolerates_config_errors: bool,
     /// Whether the client repeats a registration or subscription that a node has rejected.
     pub repeats_rejected_requests: bool,
     /// Whether the client sends health checks while it is idle, so that silence shows a fault.
@@ -86,6 +89,7 @@ const UNKNOWN: SdkProfile = SdkProfile {
     handles_stream_errors: true,
     reconnects_twice: false,
     needs_jvm: false,
+    tolerates_config_errors: false,
     repeats_rejected_requests: true,
     sends_health_checks: false,
     answers_detection: false,
@@ -99,6 +103,7 @@ const JAVA: SdkProfile = SdkProfile {
     reconnect_lease: 10_000,
     resets_cleanly: true,
     reconnects_twice: true,
+    tolerates_config_errors: true,
     sends_health_checks: true,
     answers_detection: true,
     message_limit: limits::LARGE_CLIENT_MESSAGE_BYTES,

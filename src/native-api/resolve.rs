@@ -776,6 +776,7 @@ pub(crate) async fn authorize_config(
 }
 
 async fn require_config(context: &Context, key: &Authorized<ConfigKey>) -> ApiResult<()> {
+    let policy = context.api.policy();
     if context
         .api
         .configs()
@@ -790,6 +791,10 @@ async fn require_config(context: &Context, key: &Authorized<ConfigKey>) -> ApiRe
         .has_versions(&context.principal, key)?
     {
         return Ok(());
+    }
+    // Any other request has just caught up with the leader.
+    if context.head.method == Method::GET {
+        policy.check_missing_config()?;
     }
     namespace(context, &key.namespace).await?;
     Err(config_not_found(context, key).await)

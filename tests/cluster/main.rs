@@ -25,6 +25,7 @@ mod evacuation;
 mod foreign_nodes;
 mod grammar;
 mod loading_node;
+mod lone_node;
 mod main_job;
 mod members;
 mod nacos_image;

@@ -171,8 +171,8 @@ impl Reader {
     /// Whether a listener that has the content with `md5` must read a config again. Fails while
     /// this node may lack committed changes.
     ///
-    /// A node that is cut off reports no deletion. The config may be newer than the cut, and the
-    /// listener may have it from another node.
+    /// A node with outdated data reports no deletion. The config may be newer than that data, and
+    /// the listener may have it from another node.
     pub fn is_config_outdated(
         &self,
         key: &ConfigKey,
@@ -180,12 +180,13 @@ impl Reader {
         md5: &str,
     ) -> Result<bool, NodeError> {
         self.check_persistent()?;
+        let distrusts_missing_configs = self.policy.read().distrusts_missing_configs;
         let configs = self.configs.read();
         let served = configs.served_md5(key, listener);
         if served == md5 {
             return Ok(false);
         }
-        Ok(!served.is_empty() || !self.policy.read().distrusts_empty_lists)
+        Ok(!served.is_empty() || !distrusts_missing_configs)
     }
 
     /// All origins by name, also those that have ended. While the node recovers they may be old.

@@ -97,7 +97,7 @@ impl WatchedSource<'_> {
         }
         let may_be_missing = match name {
             WatchedName::Service(_) => self.policy.check_empty_list(None).is_err(),
-            WatchedName::Config(_) => self.policy.distrusts_empty_lists,
+            WatchedName::Config(_) => self.policy.distrusts_missing_configs,
         };
         self.policy.check_complete().is_ok() && !may_be_missing
     }

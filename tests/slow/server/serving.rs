@@ -63,6 +63,7 @@ async fn check_state(state: State) -> Vec<String> {
     fixture.change();
 
     let cells = Request::VARIANTS.iter().flat_map(|&request| {
+        let column = Column::of_request(state, request);
         let rows = table::answers(request).iter();
         rows.map(move |(name, row)| (request, name.text(), row[column as usize]))
     });

@@ -1,4 +1,4 @@
-"""Java clients meet a node that lacks the data of its cluster, is outside it, or is cut off."""
+"""SDKs meet a node that lacks the data of its cluster, is outside it, or is cut off."""
 
 import json
 import shutil
@@ -7,11 +7,11 @@ import time
 
 import pytest
 
-from clients.configs import ABSENT, LISTENING, md5
+from clients.configs import ABSENT, LISTENING, md5, read_md5
 from harness import HOST
 from harness.commands import run
 from harness.node import free_port
-from harness.sdks import JAVA_1, JAVA_2, JAVA_3
+from harness.sdks import ALL, JAVA_1, JAVA_2, JAVA_3
 from harness.stage import START
 from harness.waiting import PAUSE, wait_for_value, wait_until
 
@@ -164,3 +164,34 @@ def test_long_polls_leave_a_node_that_is_cut_off(stage):
 
     publish(majority[0], "second")
     listener.expect(f"CHANGED {ID} {md5('second')}", MOVED)
+
+
+@pytest.mark.parametrize("sdk", ALL)
+def test_an_optional_config_does_not_fail_at_a_lone_node(stage, sdk):
+    lone = stage.start_lone_node(START)
+
+    reader = stage.launch(sdk, lone.address, "configs")
+    reader.expect("READY", START)
+    assert read_md5(reader, "optional.txt") == ABSENT
+
+
+@pytest.mark.needs(JAVA_2)
+def test_java_keeps_the_snapshot_of_a_config_that_a_lone_node_has_missed(stage):
+    outdated, *others = nodes = start_cluster(stage)
+    outdated.kill()
+    publish(others[0], "newer")
+    reader = stage.launch(JAVA_2, addresses(nodes), "configs")
+    reader.expect("READY", START)
+    wait_for_value(lambda: read_md5(reader, ID), md5("newer"), retry_on=AssertionError)
+
+    for node in others:
+        node.kill()
+    outdated.launch(*SHORT_LIMITS)
+    outdated.wait_until_ready(START)
+    wait_until(lambda: has_connection(outdated), MOVED, "the client at the lone node")
+    assert read_md5(reader, ID) == md5("newer")
+
+
+def has_connection(node):
+    body = node.get("/nacos/v2/core/loader/current")
+    return body and json.loads(body)

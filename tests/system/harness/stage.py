@@ -53,6 +53,19 @@ class Stage(ExitStack):
             node.wait_until_ready(seconds)
         return nodes
 
+    def start_lone_node(self, seconds):
+        """Restarts one node of a cluster that is down. It cannot know what it has missed."""
+        nodes = self.start_cluster(seconds)
+        # A write that a node has answered shows that it has the data of its cluster.
+        write = "/nacos/v1/cs/configs?dataId=old&group=DEFAULT_GROUP&content=old"
+        wait_until(lambda: nodes[0].get(write, "POST"), seconds, "a stored config")
+        for node in nodes:
+            node.stop()
+
+        nodes[0].launch("--startup-sync-timeout", "1s", "--unstable-recovery-limit", "1s")
+        nodes[0].wait_until_ready(seconds)
+        return nodes[0]
+
     def start_node_without_data(self, *settings, port=None):
         """Starts a node that never reaches its cluster, as a replacement behind a firewall."""
         node = self.node()

@@ -54,11 +54,21 @@ impl UnaryService {
         connection: &Connection,
         compression: Compression,
     ) -> Result<BodyParts, RequestError> {
-        let committed = self
-            .read_when_ready(|runtime| runtime.reader().committed_configs())
+        let (policy, committed) = self
+            .read_when_ready(|runtime| {
+                let reader = runtime.reader();
+                Ok((reader.policy(), reader.committed_configs()?))
+            })
             .await
             .map_err(|rejection| config_rejection(&rejection))?;
         let config = committed.query(key, &connection.recipient(), tag);
+
+        // After a retryable error the SDK would reconnect, once for each optional config.
+        if config.is_none() && connection.profile().tolerates_config_errors {
+            policy
+                .check_missing_config()
+                .map_err(|error| RequestError::for_caller(503, error.to_string()))?;
+        }
 
         // Record what was served, so that operators can see which content a listener has. A tag in
         // the request may select another release than the listener gets, so skip such reads.

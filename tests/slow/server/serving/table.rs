@@ -61,6 +61,18 @@ impl Column {
             },
         }
     }
+
+    /// The column for a request. Stale data may lack configs, like that of a node that is cut off.
+    pub fn of_request(state: State, request: Request) -> Self {
+        use Request::{GrpcConfig, GrpcListen, HttpConfig, LongPoll};
+
+        match (state, request) {
+            (State::Data(DataState::Stale, _), GrpcConfig | GrpcListen | HttpConfig | LongPoll) => {
+                Self::CutOff
+            }
+            _ => Self::of(state),
+        }
+    }
 }
 
 /// The answers to a new request, for each name that it can ask about.

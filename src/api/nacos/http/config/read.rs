@@ -15,6 +15,7 @@ use super::{
     },
     NAMESPACE, TAG, TENANT, batch, json, with_key,
 };
+use crate::http::caller::is_sdk;
 
 pub(super) const PATTERN: Param = Param::text(
     "dataId",
@@ -164,24 +165,38 @@ pub(super) const NAMES: Operation =
 /// Authorizes and reads the config that the request names, or its gray release `gray` unless that
 /// is empty. `None` if it does not exist.
 fn find(call: &NacosCall<'_>, gray: &str) -> Result<Option<Config>, NacosError> {
-    Ok(call
-        .api
-        .configs()
-        .config(&call.config_key(&[gray])?, gray)?)
+    let key = call.config_key(&[gray])?;
+    let policy = call.api.policy();
+    let config = call.api.configs().config(&key, gray)?;
+    if config.is_none() {
+        policy.check_missing_config()?;
+    }
+    Ok(config)
+}
+
+/// Whether an SDK has sent a request for a config. The config clients of Java and Node.js have the
+/// user agent of their HTTP library.
+fn is_from_sdk(call: &NacosCall<'_>) -> bool {
+    is_sdk(call.context.agent()) || !call.context.header("client-version").is_empty()
 }
 
 /// Answers with the version of a config that the sender is served as a client, which may be a gray
 /// release. A missing config gets status 404, but in v3 status 200 with an error code.
 fn content(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let key = call.config_key(&[TAG.name])?;
-    match (
-        call.api.configs().query_config(
-            &key,
-            &call.recipient(),
-            call.unambiguous_param(&[TAG.name])?,
-        )?,
-        call.version,
-    ) {
+    let tag = call.unambiguous_param(&[TAG.name])?;
+    let policy = call.api.policy();
+    let config = call
+        .api
+        .configs()
+        .query_config(&key, &call.recipient(), tag)?;
+
+    // After an error, SDKs over HTTP fail or retry. The Node.js SDK retries without end.
+    if config.is_none() && !is_from_sdk(call) {
+        policy.check_missing_config()?;
+    }
+
+    match (config, call.version) {
         (Some(config), V3) => {
             let content = call.api.content(&config, ContentForm::Json);
             Ok(NacosAnswer::Shared(json::served(&config, content)).into())
