@@ -12,7 +12,11 @@ use roster_model::{
 };
 use roster_ops::{
     configs::{
-        compare::compare, merge::merge, revert::restored_version, search::ConfigFilter, syntax,
+        compare::compare,
+        merge::{merge, merge_attributes},
+        revert::restored_version,
+        search::ConfigFilter,
+        syntax,
     },
     plan::Change,
 };
@@ -242,47 +246,65 @@ fn changed_by(context: &Context, message: CompactString) -> ChangedBy {
 }
 
 /// Merges the changes since the revision `base` into the content of `request`, and makes the
-/// request depend on the content that it was merged with.
+/// request depend on the content that it was merged with. Also returns the merged attributes, if
+/// there is anything to merge.
 async fn merge_draft(
     context: &Context,
     key: &Authorized<ConfigKey>,
     base: u64,
     request: &mut PublishRequest,
-) -> ApiResult<MergeOutcome> {
+) -> ApiResult<(MergeOutcome, Option<ConfigAttributes>)> {
     let Context { api, principal, .. } = context;
     check_draft_size(&request.content)?;
     Config::check_new_content(&request.content)?;
     // Whether a merge succeeds tells something about the content.
     principal.authorize(OperationId::GetConfig, &**key)?;
 
-    let current = api.configs().config(key, NO_GRAY)?;
+    // A draft that began from the gray release that it publishes competes with the other changes of
+    // that release. Any other draft competes with those of the config.
+    let audience = parse_audience(request.gray_ips.as_deref(), &request.gray_tag)?;
+    let published = audience.gray_name();
+    let base_version = find_revision(context, key, base).ok();
+    let edited = match &base_version {
+        Some(version) if version.audience.gray_name() == published => published.as_str(),
+        _ => NO_GRAY,
+    };
+
+    let current = api.configs().config(key, edited)?;
     let (revision, md5) = match &current {
         Some(config) => (config.revision, config.md5.clone()),
         None => (0, CompactString::default()),
     };
-    if request.gray_ips.is_none() && request.gray_tag.is_empty() {
+    if edited == published {
         request.expected_md5.get_or_insert(md5);
     }
     if revision == base {
-        return Ok(MergeOutcome::NotNeeded);
+        return Ok((MergeOutcome::NotNeeded, None));
     }
 
     // There is nothing to merge if the config was removed or created, or if the base is too old.
-    if let Some(current) = current
-        && let Ok(base) = find_revision(context, key, base)
-    {
+    let mut attributes = None;
+    if let Some((current, base)) = current.zip(base_version) {
+        let ours = published_attributes(api, key, &published, request)?;
+        let merged = merge_attributes(&[&base.attributes], &ours, &current.attributes);
+        attributes = Some(merged.attributes);
+        let replaces_their_clients =
+            edited != NO_GRAY && current.audience != base.audience && current.audience != audience;
+
         let draft = request.content.clone();
         let merging = api.work_on_configs(principal, move || {
             merge(&base.content.text(), &draft, &current.content.text())
         });
-        if let Some(merged) = merging.await? {
-            request.content = merged;
-            return Ok(MergeOutcome::Merged);
+        if let Some(content) = merging.await? {
+            request.content = content;
+            if !merged.is_conflict && !replaces_their_clients {
+                return Ok((MergeOutcome::Merged, attributes));
+            }
         }
     }
 
     if request.overwrite {
-        return Ok(MergeOutcome::Overwritten);
+        return Ok((MergeOutcome::Overwritten, attributes));
     }
     Err(ApiError::conflict(ErrorCode::MergeConflict)
         .with("config", key)
@@ -297,12 +319,15 @@ pub(crate) async fn publish(
     mut request: PublishRequest,
 ) -> ApiResult<Prepared<'_, PublishResponse>> {
     let key = resolve::new_config(context, &request.config).await?;
-    let merge = match request.base_revision {
+    let (merge, merged_attributes) = match request.base_revision {
         Some(base) => merge_draft(context, &key, base, &mut request).await?,
-        None => MergeOutcome::NotNeeded,
+        None => (MergeOutcome::NotNeeded, None),
     };
     let expected = precondition(request.expected_md5.take());
-    let config = new_version(context, &key, request).await?;
+    let mut config = new_version(context, &key, request).await?;
+    if let Some(attributes) = merged_attributes {
+        config.attributes = attributes;
+    }
 
     let response = PublishResponse {
         published: key.to_string(),
@@ -328,7 +353,7 @@ pub(crate) async fn new_version(
     Config::check_new_content(&request.content)?;
     let author = changed_by(context, request.message.clone());
     let audience = parse_audience(request.gray_ips.as_deref(), &request.gray_tag)?;
-    let attributes = published_attributes(&context.api, key, &request)?;
+    let attributes = published_attributes(&context.api, key, &audience.gray_name(), &request)?;
 
     // Parsing and hashing a content takes too long for a worker of the runtime.
     let key = ConfigKey::clone(key);
@@ -382,16 +407,19 @@ fn join_tags(tags: &[CompactString]) -> ApiResult<CompactString> {
     Ok(tags.join(",").into())
 }
 
-/// The attributes of a new content: those in the request, and for the rest the stored ones.
+/// The attributes of a new content: those in the request, and for the rest the stored ones of the
+/// gray release `gray` or, unless that runs, of the config.
 fn published_attributes(
     api: &Api,
     key: &Authorized<ConfigKey>,
+    gray: &str,
     request: &PublishRequest,
 ) -> ApiResult<ConfigAttributes> {
-    let stored = match api.configs().config(key, NO_GRAY)? {
-        Some(config) => config.attributes,
-        None => ConfigAttributes::default(),
+    let stored = match api.configs().config(key, gray)? {
+        Some(version) => Some(version),
+        None => api.configs().config(key, NO_GRAY)?,
     };
+    let stored = stored.map(|config| config.attributes).unwrap_or_default();
 
     // Before cluster version 6, the state machine does not keep the description.
     let description = match &request.description {
@@ -487,9 +515,15 @@ pub(crate) async fn promote(
     let mut merge = MergeOutcome::NotNeeded;
     let mut checked_md5 = CompactString::default();
     if let Some(replaced) = context.api.configs().config(&key, NO_GRAY)? {
-        merge = check_promotion(context, &key, &replaced, &config, request.force_conflicts).await?;
+        merge = merge_promotion(
+            context,
+            &key,
+            &replaced,
+            &mut config,
+            request.force_conflicts,
+        )
+        .await?;
         checked_md5 = replaced.md5;
-        config.attributes = promoted_attributes(config.attributes, replaced.attributes);
     }
 
     // Publish the content of the gray release to all clients, unless the config has changed since
@@ -516,20 +550,24 @@ pub(crate) async fn promote(
     Ok(Prepared::proposing(context, change, response))
 }
 
-/// Fails if promoting `gray` would undo the change that made the version `replaced`, unless the
-/// promotion `is_forced`.
-async fn check_promotion(
+/// Gives `gray` the attributes that it has after its promotion. Fails if that would undo the change
+/// that made the version `replaced`, unless the promotion `is_forced`.
+async fn merge_promotion(
     context: &Context,
     key: &Authorized<ConfigKey>,
     replaced: &Config,
-    gray: &Config,
+    gray: &mut Config,
     is_forced: bool,
 ) -> ApiResult<MergeOutcome> {
     let Context { api, principal, .. } = context;
-    if !api
-        .configs()
-        .is_undone_by_promotion(principal, key, replaced, gray)
-        .await?
+    let merged = api.configs().promoted_attributes(key, replaced, gray)?;
+    gray.attributes = merged.attributes;
+
+    if !merged.is_conflict
+        && !api
+            .configs()
+            .is_undone_by_promotion(principal, key, replaced, gray)
+            .await?
     {
         return Ok(MergeOutcome::NotNeeded);
     }
@@ -540,18 +578,6 @@ async fn check_promotion(
         .with("config", key)
         .with("gray", gray.audience.gray_name())
         .with("author", replaced.changed.sender()))
-}
-
-/// The attributes of a promoted gray release. What it lacks comes from the version it replaces.
-fn promoted_attributes(gray: ConfigAttributes, replaced: ConfigAttributes) -> ConfigAttributes {
-    ConfigAttributes {
-        format: gray.format.or(replaced.format),
-        description: gray.description.or(replaced.description),
-        app: gray.app,
-        tags: gray.tags,
-        data_key: gray.data_key,
-        ..replaced
-    }
 }
 
 /// `DELETE /roster/v1/configs/content`: removes a config, or only stops the gray release in `gray`.

@@ -345,7 +345,8 @@ pub struct PublishRequest {
     #[schemars(extend("writeOnly" = true))]
     pub expected_md5: Option<CompactString>,
     /// The revision from which the content was edited, or 0 for a new config. Later changes by
-    /// others are merged into the content. If they concern the same lines, the request is rejected.
+    /// others are merged into the content. If they concern the same lines or the same attribute,
+    /// the request is rejected.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_revision: Option<u64>,
     /// Publishes the content as it is if it cannot be merged with the changes since `baseRevision`.

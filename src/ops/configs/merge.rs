@@ -1,6 +1,8 @@
-//! Combines two edits of the same content with a three-way merge.
+//! Combines two edits of the same config with a three-way merge.
 
+use compact_str::CompactString;
 use imara_diff::InternedInput;
+use roster_model::ConfigAttributes;
 
 use super::compare::DiffBudget;
 
@@ -33,6 +35,59 @@ pub fn merge(base: &str, ours: &str, theirs: &str) -> Option<String> {
 
     // A spacer out of place means that the edits overlap.
     (spaced(&content) == merged).then_some(content)
+}
+
+/// The attributes of a config with the changes of two edits.
+pub struct MergedAttributes {
+    /// Where both edits have changed an attribute, it has our value.
+    pub attributes: ConfigAttributes,
+    /// Whether that has replaced a change of theirs.
+    pub is_conflict: bool,
+}
+
+/// Combines the attributes of two edits. `ours` may have begun from any of the `bases`, which are
+/// empty if they are unknown. An attribute that `ours` does not name is unchanged.
+pub fn merge_attributes(
+    bases: &[&ConfigAttributes],
+    ours: &ConfigAttributes,
+    theirs: &ConfigAttributes,
+) -> MergedAttributes {
+    let mut is_conflict = false;
+    let mut takes_ours = |text: &dyn Fn(&ConfigAttributes) -> &str| {
+        if text(ours) == text(theirs) || bases.iter().any(|base| text(base) == text(ours)) {
+            return false;
+        }
+        is_conflict |= match bases {
+            [] => !text(theirs).is_empty(),
+            _ => bases.iter().any(|base| text(base) != text(theirs)),
+        };
+        true
+    };
+
+    let mut attributes = ConfigAttributes {
+        data_key: ours.data_key.clone(),
+        ..theirs.clone()
+    };
+    if takes_ours(&|all| all.format.name()) {
+        attributes.format = ours.format;
+    }
+    if ours.description.is_some() && takes_ours(&|all| or_empty(all.description.as_ref())) {
+        attributes.description.clone_from(&ours.description);
+    }
+    if ours.app.is_some() && takes_ours(&|all| or_empty(all.app.as_ref())) {
+        attributes.app.clone_from(&ours.app);
+    }
+    if ours.tags.is_some() && takes_ours(&|all| or_empty(all.tags.as_ref())) {
+        attributes.tags.clone_from(&ours.tags);
+    }
+    MergedAttributes {
+        attributes,
+        is_conflict,
+    }
+}
+
+fn or_empty(text: Option<&CompactString>) -> &str {
+    text.map_or("", CompactString::as_str)
 }
 
 /// Puts `=` before each line, and an empty line after it.

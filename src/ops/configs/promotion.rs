@@ -4,10 +4,34 @@ use roster_auth::{Authorized, Principal};
 use roster_engine::{acl::OperationId, configs::Configs};
 use roster_model::{Audience, Config, ConfigKey};
 
-use super::merge::merge;
+use super::merge::{MergedAttributes, merge, merge_attributes};
 use crate::{OpsError, configs::ConfigOps};
 
 impl ConfigOps<'_> {
+    /// The attributes after the gray release `gray` has replaced the version `current`: those that
+    /// the release has changed, and otherwise the current ones.
+    pub fn promoted_attributes(
+        self,
+        key: &Authorized<ConfigKey>,
+        current: &Config,
+        gray: &Config,
+    ) -> Result<MergedAttributes, OpsError> {
+        let configs = self.ops.all_configs()?;
+        let bases: Option<Vec<_>> = [gray.serial, gray.revision]
+            .into_iter()
+            .map(|revision| version_at(&configs, key, revision).map(|base| &base.attributes))
+            .collect();
+
+        // Nacos clients start a gray release without a format.
+        let mut ours = gray.attributes.clone();
+        ours.format = ours.format.or(current.attributes.format);
+        Ok(merge_attributes(
+            &bases.unwrap_or_default(),
+            &ours,
+            &current.attributes,
+        ))
+    }
+
     /// Whether the config has changed during the gray release `gray`, in a way that the content of
     /// the release lacks. `current` is the version that a promotion would replace.
     pub async fn is_undone_by_promotion(
