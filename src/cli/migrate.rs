@@ -32,7 +32,8 @@ pub(super) enum MigrateCommand {
     Check(MigrationArgs),
     /// Copy all data, and keep both sides in sync.
     ///
-    /// Run it again to resume or to change settings. Omitted options are reset to their defaults.
+    /// Run it again to resume or to change settings. Omitted options keep their values, so turn a
+    /// flag off explicitly, as in --read-only=false.
     Start {
         #[command(flatten)]
         args: MigrationArgs,
@@ -65,14 +66,17 @@ pub(super) struct MigrationArgs {
     #[command(flatten)]
     remote: RemoteArgs,
     /// Never write to Nacos. Its clients then do not see instances registered in Roster.
-    #[arg(long)]
-    read_only: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1)]
+    #[arg(require_equals = true, default_missing_value = "true")]
+    read_only: Option<bool>,
     /// Overwrite entries that differ in Roster, except admins.
-    #[arg(long)]
-    overwrite: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1)]
+    #[arg(require_equals = true, default_missing_value = "true")]
+    overwrite: Option<bool>,
     /// Skip users, roles and permissions.
-    #[arg(long)]
-    skip_users: bool,
+    #[arg(long, value_name = "BOOL", num_args = 0..=1)]
+    #[arg(require_equals = true, default_missing_value = "true")]
+    skip_users: Option<bool>,
     /// Rate limit for requests to Nacos [default: 5000]
     #[arg(long, value_name = "N")]
     max_requests_per_second: Option<u32>,

@@ -52,34 +52,41 @@ pub(super) struct RemoteArgs {
     /// PEM file with the remote servers' CA [default: the nodes' system CAs]
     #[arg(long, value_name = "FILE")]
     source_ca: Option<PathBuf>,
+    /// Forget an earlier --source-ca, and use the nodes' system CAs again.
+    #[arg(long, conflicts_with = "source_ca")]
+    no_source_ca: bool,
 }
 
 impl RemoteArgs {
     /// The URLs, the CA and the credentials of the other registry, for a request. The credentials
     /// come from `ROSTER_SOURCE_LOGIN`, because other users of the machine could see a flag.
+    /// Without that variable the stored ones stay, and an empty one removes them.
     pub(super) fn servers(&self) -> anyhow::Result<RemoteServers> {
         let read = |file: &PathBuf| {
             fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
         };
 
-        let login = env::var("ROSTER_SOURCE_LOGIN").unwrap_or_default();
-        let (user, password) = match login.as_str() {
-            "" => ("", ""),
-            login => login
-                .split_once(':')
-                .context("ROSTER_SOURCE_LOGIN must be user:password")?,
-        };
+        let login = env::var("ROSTER_SOURCE_LOGIN").ok();
+        let (user, password) = match login.as_deref() {
+            None => None,
+            Some("") => Some(("", "")),
+            Some(login) => Some(
+                login
+                    .split_once(':')
+                    .context("ROSTER_SOURCE_LOGIN must be user:password")?,
+            ),
+        }
+        .unzip();
 
+        let ca = match &self.source_ca {
+            Some(file) => Some(read(file)?),
+            None => self.no_source_ca.then(String::new),
+        };
         Ok(RemoteServers {
             urls: self.urls.clone(),
-            user: user.to_owned(),
-            password: password.to_owned(),
-            ca: self
-                .source_ca
-                .as_ref()
-                .map(read)
-                .transpose()?
-                .unwrap_or_default(),
+            user: user.map(String::from),
+            password: password.map(String::from),
+            ca,
         })
     }
 }

@@ -20,7 +20,7 @@ pub(super) enum SiteCommand {
     /// Link another cluster as a standby site.
     ///
     /// Its instances are used when this site has too few. Run the command again to change settings.
-    /// Omitted options are reset to their defaults.
+    /// Omitted options keep their values.
     Link {
         /// Name for the site. Its instances carry it in the roster.site metadata.
         site: String,

@@ -5,12 +5,14 @@ use roster_schema::{
     DependencyEntry, InstanceDetail, InstancePage, InstancePageParams, ServiceName, ServiceParams,
     SubscriberList, endpoints,
 };
+use serde_json::json;
 
 use crate::{
     dependencies,
     frame::{Frame, Section},
     links,
     page_context::{PageContext, PageError, PageResult},
+    plan::seen,
     service::{detailed_state, instance_key},
     widgets::{Label, Texts},
 };
@@ -68,6 +70,16 @@ struct ChangesPage<'a> {
     readers: SubscriberList,
     callers: Vec<DependencyEntry>,
     has_hidden_dependencies: bool,
+}
+
+/// What the row of an instance shows.
+fn seen_instance(detail: &InstanceDetail) -> String {
+    seen(&json!({
+        "weight": detail.instance.weight,
+        "enabled": detail.instance.enabled,
+        "drained": detail.drained.then_some(true),
+        "metadata": detail.instance.metadata,
+    }))
 }
 
 /// Reads the instances that the URL names.

@@ -17,20 +17,28 @@ use crate::{
     widgets::{Badge, Texts, sum_of_nodes},
 };
 
-/// Reads a version of a config with its content. An empty `revision` means the current version, and
-/// then a missing config gives an empty document with revision 0 instead of an error.
+/// Reads a version of a config with its content. An empty `revision` means the current version of
+/// the config, or of its gray release `gray`. If that is missing, the document is empty and has
+/// revision 0.
 pub(super) async fn read_document(
     context: &PageContext,
     config: &ConfigReference,
+    gray: &str,
     revision: &str,
 ) -> Result<ConfigDocument, PageError> {
     let params = ConfigContentParams {
         config: config.clone(),
+        gray: gray.into(),
         revision: QueryNumber::unparsed(revision),
-        ..Default::default()
     };
-    let document = context.ask(endpoints::GET_CONFIG, &params).await;
-    Ok(none_if(ErrorCode::ConfigNotFound, document)?.unwrap_or_default())
+    match context.ask(endpoints::GET_CONFIG, &params).await {
+        Err(error)
+            if error.is(ErrorCode::ConfigNotFound) || error.is(ErrorCode::GrayReleaseNotFound) =>
+        {
+            Ok(ConfigDocument::default())
+        }
+        document => document,
+    }
 }
 
 /// Asks all nodes which clients listen to a config.
@@ -66,6 +74,8 @@ struct ConfigPage<'a> {
     shown: ConfigDocument,
     /// Whether a version was chosen. Otherwise the current one is shown, in the editor.
     is_chosen: bool,
+    /// The gray release that is edited instead of the config, or empty.
+    edited_gray: &'a str,
     may_write: bool,
     /// The revision of a second version, and the changes from the shown one to it.
     compared: Option<(u64, ContentDiff)>,
@@ -165,6 +175,15 @@ impl ConfigPage<'_> {
         self.url_of("/console/config", &[version.revision])
     }
 
+    /// The editor for a running gray release.
+    fn editor_of(&self, release: &ConfigVersion) -> String {
+        let gray = [("gray", release.gray.as_str())];
+        url(
+            "/console/config",
+            self.config.query().into_iter().chain(gray),
+        )
+    }
+
     /// The dialog that shows what it would change to make a version the current one.
     fn review_of(&self, version: &ConfigVersion) -> String {
         self.url_of("/console/config/review", &[version.revision])
@@ -196,11 +215,12 @@ impl ConfigPage<'_> {
     }
 }
 
-/// `GET /console/config?namespace=&group=&dataId=&revision=&compare=`: a config with its versions
-/// and listeners. Without a config the page is a form to create one.
+/// `GET /console/config?namespace=&group=&dataId=&gray=&revision=&compare=`: a config with its
+/// versions and listeners. Without a config the page is a form to create one.
 pub(super) async fn show(context: &PageContext) -> PageResult {
     let config = context.config();
     let revision = context.param("revision");
+    let gray = context.param("gray");
     let is_new = config.data_id.is_empty();
     let may_write = may_publish(context, &config);
     if is_new && !may_write {
@@ -217,6 +237,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         config: &config,
         shown: ConfigDocument::default(),
         is_chosen: !revision.is_empty(),
+        edited_gray: gray,
         may_write,
         compared: None,
         versions: Vec::new(),
@@ -233,7 +254,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     let (history, listeners, shown) = tokio::try_join!(
         context.ask(endpoints::LIST_CONFIG_VERSIONS, &params),
         read_listeners(context, &config),
-        read_document(context, &config, revision),
+        read_document(context, &config, gray, revision),
     )?;
     page.versions = history.versions;
     page.applied_md5 = history.applied_md5;
@@ -242,7 +263,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
 
     let compared_revision = context.param("compare");
     if !compared_revision.is_empty() {
-        let compared = read_document(context, &config, compared_revision).await?;
+        let compared = read_document(context, &config, gray, compared_revision).await?;
         let diff = context
             .compare(page.shown.content.clone(), compared.content)
             .await?;

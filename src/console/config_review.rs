@@ -15,7 +15,7 @@ use crate::{
     config::read_document,
     frame::{Frame, Section},
     links,
-    page_context::{PageContext, PageError, PageResult},
+    page_context::{PageContext, PageError, PageResult, none_if},
     plan::{PlanView, unless_rejected},
     widgets::Texts,
 };
@@ -60,21 +60,25 @@ struct ReviewDialog<'a> {
     undone_author: Option<&'a str>,
 }
 
-/// Reads what has happened to a config since the revision `base`, which is 0 if the config did not
-/// exist then.
+/// Reads the version from which a draft began. The history has no revision 0, and may have dropped
+/// an old one. Then the document is empty.
+async fn read_base(
+    context: &PageContext,
+    config: &ConfigReference,
+) -> Result<ConfigDocument, PageError> {
+    let base: u64 = context.param("base").parse().unwrap_or_default();
+    let document = read_document(context, config, "", &base.to_string()).await;
+    Ok(none_if(ErrorCode::RevisionNotFound, document)?.unwrap_or_default())
+}
+
+/// Reads what has happened to a config, or to a gray release, since its version `base`.
 async fn concurrent_change(
     context: &PageContext,
     config: &ConfigReference,
-    base: u64,
+    base: ConfigDocument,
 ) -> Result<ConcurrentChange, PageError> {
-    let current = read_document(context, config, CURRENT_REVISION).await?;
-    // The history has no revision 0, and may have dropped an old one. Then all of the current
-    // content is shown as new.
-    let before = match read_document(context, config, &base.to_string()).await {
-        Err(error) if error.is(ErrorCode::RevisionNotFound) => ConfigDocument::default(),
-        found => found?,
-    };
-    let diff = context.compare(before.content, current.content).await?;
+    let current = read_document(context, config, &base.version.gray, CURRENT_REVISION).await?;
+    let diff = context.compare(base.content, current.content).await?;
     Ok(ConcurrentChange {
         version: Some(current.version).filter(|version| version.revision != 0),
         diff,
@@ -90,14 +94,17 @@ pub(super) async fn review_draft(context: &PageContext) -> PageResult {
         return Err(PageError::Forbidden);
     };
 
+    let base = read_base(context, &config).await?;
+    let edits_gray = !base.version.gray.is_empty();
     let mut concurrent = None;
     if step.merge != MergeOutcome::NotNeeded {
-        let base = context.param("base").parse().unwrap_or_default();
         concurrent = Some(concurrent_change(context, &config, base).await?);
     }
 
     let is_gray = change.kind == ValueKind::GrayRelease;
-    let (title, gray_author) = if is_gray {
+    let (title, gray_author) = if edits_gray {
+        (context.t("change-gray"), None)
+    } else if is_gray {
         (context.t("start-gray"), change.previous_author.as_deref())
     } else {
         (context.t("review"), None)
@@ -122,7 +129,7 @@ pub(super) async fn review_draft(context: &PageContext) -> PageResult {
 /// version is restored, or before the gray release of that version is promoted.
 pub(super) async fn review_version(context: &PageContext) -> PageResult {
     let config = context.config();
-    let chosen = read_document(context, &config, context.param("revision")).await?;
+    let chosen = read_document(context, &config, "", context.param("revision")).await?;
     let ConfigVersion { revision, gray, .. } = chosen.version;
 
     let title;

@@ -3,6 +3,7 @@
 
 use std::{borrow::Borrow, fmt::Display};
 
+use compact_str::CompactString;
 use roster_model::{Language, Millis, ResourceKind, moment};
 use roster_schema::{ClusterVerdict, NamespaceEntry};
 
@@ -112,7 +113,7 @@ pub(super) struct Frame<'a> {
     pub(super) outage: Option<Label>,
     pub(super) user: &'a str,
     /// What the provider of single sign-on calls the visitor.
-    pub(super) display_name: Option<compact_str::CompactString>,
+    pub(super) display_name: Option<CompactString>,
     pub(super) is_admin: bool,
     pub(super) sections: Vec<NavLink>,
     /// The first page of this page's section. The namespace switch leads there.
@@ -258,6 +259,27 @@ impl Frame<'_> {
     /// Whether the page is about all namespaces.
     pub(super) fn is_about_all_namespaces(&self) -> bool {
         self.context.namespace() == "*"
+    }
+
+    /// Whether the page is about this namespace alone.
+    pub(super) fn is_about(&self, namespace: &str) -> bool {
+        self.context.namespace() == namespace
+    }
+
+    /// The name of a namespace as the switch shows it.
+    pub(super) fn namespace_name<'a>(&'a self, id: &'a str) -> &'a str {
+        let entry = self.namespaces.iter().find(|entry| entry.id == id);
+        entry.map_or(id, |entry| &entry.name)
+    }
+
+    /// The namespaces of the page in which the visitor may register instances.
+    pub(super) fn namespaces_for_instances(&self) -> Vec<CompactString> {
+        let mut ids = vec![self.namespace.into()];
+        if self.is_about_all_namespaces() {
+            ids = Vec::from_iter(self.namespaces.iter().map(|entry| entry.id.clone()));
+        }
+        ids.retain(|id| self.context.may_write_in(ResourceKind::Services, id));
+        ids
     }
 
     /// Whether applications can use a namespace without credentials.

@@ -9,12 +9,14 @@ use roster_schema::{
     ClientSearchParams, ClientSearchResult, ErrorCode, ExplainParams, ExplainResponse, QueryNumber,
     RecordedEvent, RegisteredInstance, ReplacedValues, ServiceName, endpoints,
 };
+use serde_json::json;
 
 use crate::{
     frame::{Frame, Section},
     links,
     maintenance::{MaintenanceRow, may_drain_hosts, read_maintenance},
     page_context::{PageContext, PageError, PageResult, none_if},
+    plan::seen,
     service::instance_state,
     widgets::Texts,
 };
@@ -52,6 +54,8 @@ pub(super) struct EventRow {
     pub(super) service: Option<ServiceName>,
     /// The values that its undo button restores. `None` if it has no such button.
     pub(super) undo: Option<ReplacedValues>,
+    /// For that button: the values of the instance when the page was rendered, if they are known.
+    pub(super) seen: Option<String>,
     /// The other services in which the same happened to the same address.
     pub(super) other_services: Vec<ServiceName>,
 }
@@ -126,6 +130,32 @@ fn event_service(event: &RecordedEvent) -> Option<ServiceName> {
     })
 }
 
+/// The values that the `undo` of an event replaces, if its instance is among `instances`.
+fn seen_before_undo(
+    event: &RecordedEvent,
+    undo: &ReplacedValues,
+    instances: &[RegisteredInstance],
+) -> Option<String> {
+    let service = event_service(event)?;
+    let instance = instances.iter().find(|instance| {
+        (Some(&instance.ip), Some(instance.port)) == (event.ip.as_ref(), event.port)
+            && service_of(instance) == service
+    })?;
+    Some(seen(&json!({
+        "weight": instance.weight,
+        "enabled": instance.enabled,
+        "drained": undo.drained.map(|_| true),
+    })))
+}
+
+fn service_of(instance: &RegisteredInstance) -> ServiceName {
+    ServiceName {
+        namespace: instance.namespace.clone(),
+        group: instance.group.clone(),
+        name: instance.service.clone(),
+    }
+}
+
 impl EventTable {
     /// Fetches the newest [`LATEST`] events of `service`, or of the page's namespace. `None` if
     /// this node's flight recorder is off.
@@ -175,7 +205,11 @@ impl EventTable {
                 let restorable = tracker.step_back(&event)?;
                 context.may_change(service).then_some(restorable)
             });
+            let seen = undo
+                .as_ref()
+                .and_then(|undo| seen_before_undo(&event, undo, &history.instances));
             rows.push(EventRow {
+                seen,
                 event,
                 service,
                 undo,
@@ -261,16 +295,6 @@ struct HistoryPage<'a> {
     /// it.
     maintenance: Vec<MaintenanceRow>,
     drainable_namespaces: Vec<CompactString>,
-}
-
-impl HistoryPage<'_> {
-    fn service_of(&self, instance: &RegisteredInstance) -> ServiceName {
-        ServiceName {
-            namespace: instance.namespace.clone(),
-            group: instance.group.clone(),
-            name: instance.service.clone(),
-        }
-    }
 }
 
 /// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an

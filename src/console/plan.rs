@@ -1,8 +1,16 @@
 //! Shows the plan that the API has made for some changes. `assets/forms.js` ties their requests to
 //! that plan.
+//!
+//! Every form is planned before it is sent. The visitor must confirm a plan that replaces or
+//! removes a value, unless the form shows that value, and says so with [`seen`].
 
 use askama::{Template, filters::HtmlSafe};
-use roster_schema::{ChangePlan, PlanAction, PlannedChange, ServiceImpact, ValueKind, endpoints};
+use roster_auth::shown_values::flatten;
+use roster_ops::plan::new_values;
+use roster_schema::{
+    ChangePlan, FieldChange, PlanAction, PlannedChange, ServiceImpact, StepPlan, ValueKind,
+    endpoints,
+};
 use serde_json::{Value, json};
 
 use crate::{
@@ -31,20 +39,24 @@ impl<'a> PlanView<'a> {
         }
     }
 
-    /// For the script: the fingerprint of each step, and the requests that undo it.
+    /// For the script: the fingerprint of each step, the requests that undo it, and the values
+    /// that the visitor has seen once it is made.
     fn steps(&self) -> Value {
-        let steps = self.plan.steps.iter();
-        steps
-            .map(|step| json!({"fingerprint": step.fingerprint, "undo": step.undo_steps}))
-            .collect()
+        let describe = |step: &StepPlan| {
+            json!({
+                "fingerprint": step.fingerprint,
+                "changedMeanwhile": step.changed_meanwhile,
+                "undo": step.undo_steps,
+                "newValues": new_values(&step.changes),
+            })
+        };
+        self.plan.steps.iter().map(describe).collect()
     }
 
     /// Whether the visitor must have seen the plan before it is applied.
     fn needs_review(&self) -> bool {
         !self.plan.warnings.is_empty()
-            || self.plan.changes().any(|change| {
-                change.kind == ValueKind::Config && change.action == PlanAction::Replace
-            })
+            || self.plan.steps.iter().any(replaces_unseen_value)
             || self
                 .plan
                 .changes()
@@ -54,6 +66,7 @@ impl<'a> PlanView<'a> {
     fn is_open(&self, change: &PlannedChange) -> bool {
         change.rejection_message.is_some()
             || change.skip_message.is_some()
+            || change.syntax_error.is_some()
             || change.action == PlanAction::Replace
             || (change.action == PlanAction::Create && !self.is_long)
     }
@@ -62,6 +75,7 @@ impl<'a> PlanView<'a> {
         match change.action {
             _ if change.rejection_message.is_some() => Badge::bad(self.frame.t("plan-rejected")),
             _ if change.skip_message.is_some() => Badge::weak(self.frame.t("plan-not-reverted")),
+            _ if change.syntax_error.is_some() => Badge::bad(self.frame.t("plan-invalid")),
             PlanAction::Create => Badge::good(self.frame.t("plan-create")),
             PlanAction::Replace => Badge::weak(self.frame.t("plan-replace")),
             PlanAction::Remove => Badge::bad(self.frame.t("plan-remove")),
@@ -81,6 +95,21 @@ impl<'a> PlanView<'a> {
         }
         figures
     }
+}
+
+/// The attribute `data-seen` of a form that shows these values. They are named as in a plan.
+pub(super) fn seen(values: &Value) -> String {
+    json!(flatten(values)).to_string()
+}
+
+/// Whether a step removes a value, or replaces one that its form does not show.
+fn replaces_unseen_value(step: &StepPlan) -> bool {
+    let is_as_seen = step.changed_meanwhile == Some(false);
+    step.changes.iter().any(|change| match change.action {
+        PlanAction::Remove => true,
+        PlanAction::Replace => !is_as_seen || change.fields.iter().any(FieldChange::is_secret),
+        PlanAction::Create | PlanAction::Keep | PlanAction::Skip => false,
+    })
 }
 
 /// Fails with the rejection of a step, for a dialog that would have nothing to confirm.

@@ -4,16 +4,18 @@
 use std::collections::BTreeSet;
 
 use askama::Template;
-use roster_model::{DEFAULT_CLUSTER, SitePolicy};
+use roster_model::{DEFAULT_CLUSTER, Secret, SitePolicy};
 use roster_schema::{
     ClusterHealthCheck, HealthCheckParams, HealthCheckType, InstancePage, InstancePageParams,
     ServiceName, endpoints,
 };
+use serde_json::json;
 
 use crate::{
     frame::{Frame, Section},
     links::{self, service_query, url},
     page_context::{PageContext, PageError, PageResult},
+    plan::seen,
     widgets::Texts,
 };
 
@@ -35,6 +37,32 @@ struct SettingsPage<'a> {
     headers: String,
     /// The site policy as the API takes it.
     policy: &'a str,
+}
+
+impl SettingsPage<'_> {
+    /// What the forms for the threshold and for the policy show.
+    fn seen_service(&self) -> String {
+        let policy = self.all.metadata.get(SitePolicy::LABEL);
+        seen(&json!({
+            "protectThreshold": self.all.protect_threshold,
+            "metadata": {SitePolicy::LABEL: policy},
+        }))
+    }
+}
+
+/// What the form for a health check shows, apart from what may be secret.
+fn seen_check(ClusterHealthCheck { checker, port, .. }: &ClusterHealthCheck) -> String {
+    let path = checker.path.as_deref().map(Secret::from);
+    seen(&json!({
+        "check": checker.kind,
+        "path": path.map(|path| path.shown_as_url(false)),
+        "expectedResponseCode": checker.expected_response_code,
+        "port": port,
+        "intervalMillis": checker.interval_millis,
+        "timeoutMillis": checker.timeout_millis,
+        "failureThreshold": checker.failure_threshold,
+        "successThreshold": checker.success_threshold,
+    }))
 }
 
 /// `GET /console/service/settings?namespace=&group=&service=&cluster=`: forms for the settings of a

@@ -6,7 +6,7 @@ use std::{
 };
 
 use askama::Template;
-use roster_model::{Language, ResourceKind};
+use roster_model::Language;
 use roster_schema::{
     ClientSearchParams, ClientSearchResult, ConfigList, ConfigListParams, FoundService,
     InstanceAvailability, InstanceTotals, ServiceName, ServiceSearchParams, ServiceSearchResult,
@@ -300,7 +300,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     };
 
     let page = ServicesPage {
-        may_register: context.may_write_in(ResourceKind::Services, frame.namespace),
+        may_register: !frame.namespaces_for_instances().is_empty(),
         frame,
         namespace: search.namespace,
         words: search.words,

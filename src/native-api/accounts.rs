@@ -374,9 +374,9 @@ async fn require_rotation(context: &Context, user: &str) -> ApiResult<()> {
 }
 
 /// `POST /roster/v1/access/grant`: lets a role use a namespace, and gives the role to a user. With
-/// a password the user is created. It replaces what the role could do with the whole namespace
-/// before. These are several changes. If one fails, the request can be repeated without the
-/// password.
+/// a password the user is created. An `action` replaces what the role could do with the whole
+/// namespace before. These are several changes. If one fails, the request can be repeated without
+/// the password.
 pub(crate) async fn grant(
     context: &Context,
     request: GrantRequest,
@@ -386,7 +386,9 @@ pub(crate) async fn grant(
     }
     let namespace =
         resolve::namespace(context, not_blank("namespace", &request.namespace)?).await?;
-    let permission = parse_permission(&request.role, &format!("{namespace}:*:*"), &request.action)?;
+    let keeps_access = request.action.is_empty();
+    let action = if keeps_access { "r" } else { &request.action };
+    let permission = parse_permission(&request.role, &format!("{namespace}:*:*"), action)?;
     let member = RoleMember {
         role: permission.role.clone(),
         user: account_name("user", request.user)?,
@@ -403,19 +405,27 @@ pub(crate) async fn grant(
         changes.push(AccessOperation::CreateUser(user));
     }
 
-    let rules = context.api.authorizer.rules();
+    let rules = current_rules(context).await?;
     if !rules.members().any(|existing| *existing == member) {
         changes.push(AccessOperation::AddRole(member));
     }
 
     // The new permission replaces those of the role for the same resource. It is added before they
     // are removed, so that the role is never without one.
-    changes.push(AccessOperation::AddPermission(permission.clone()));
-    for old in rules.permissions() {
-        let has_same_scope = old.role == permission.role && old.resource == permission.resource;
-        if has_same_scope && *old != permission {
-            changes.push(AccessOperation::RemovePermission(old.clone()));
-        }
+    let mut replaced = Vec::from_iter(
+        rules
+            .permissions()
+            .filter(|old| old.role == permission.role && old.resource == permission.resource),
+    );
+    if !keeps_access || replaced.is_empty() {
+        replaced.retain(|old| **old != permission);
+        changes.push(AccessOperation::AddPermission(permission.clone()));
+        changes.extend(
+            replaced
+                .into_iter()
+                .cloned()
+                .map(AccessOperation::RemovePermission),
+        );
     }
 
     let proposals: Vec<Proposal> = changes.into_iter().map(Proposal::Access).collect();

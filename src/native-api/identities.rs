@@ -2,18 +2,14 @@
 
 use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, context::Context};
-use roster_model::{AccessOperation, ParamError, Proposal, Revocation};
+use roster_model::{AccessOperation, ParamError, Revocation};
 use roster_ops::names::nearest;
 use roster_schema::{
     CHANGED, ChangeResponse, ErrorCode, IdentityList, NoInput, RestoreIdentityParams,
     RevokeIdentityRequest,
 };
 
-use crate::{
-    accounts::prepare_access,
-    not_blank,
-    plans::{Prepared, commit},
-};
+use crate::{accounts::prepare_access, not_blank, plans::Prepared};
 
 /// The longest issuer with its subject.
 const IDENTITY_BYTES: usize = 1_024;
@@ -75,7 +71,7 @@ pub(crate) async fn revoke(
 pub(crate) async fn restore(
     context: &Context,
     params: RestoreIdentityParams,
-) -> ApiResult<ChangeResponse> {
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let identity = full_name(context, params.identity.required()?)?;
 
     context.api.group.catch_up().await?;
@@ -89,9 +85,6 @@ pub(crate) async fn restore(
     };
 
     revocation.restored = Some(context.api.connections.runtime().clock().now().wall);
-    commit(
-        context,
-        Proposal::Access(AccessOperation::SetRevocation(revocation)),
-    )
-    .await
+    let operation = AccessOperation::SetRevocation(revocation);
+    Ok(prepare_access(context, operation, CHANGED))
 }

@@ -1,13 +1,16 @@
 //! `/roster/v1/origins`, `/migration/…` and `/sites`: other registries whose instances this cluster
 //! imports.
+//!
+//! A setting that a request omits keeps its value. A plan shows how the settings change, but does
+//! not contact the other registry, so only the real request can find a blocker.
 
 use std::time::Duration;
 
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_bridge::{blocker::BlockerKind, nacos::check::SourceInventory};
 use roster_model::{
-    MetadataOperation, Migration, Millis, Origin, Proposal, Remote, Secret, SiteLink, SitePolicy,
-    limits,
+    MetadataOperation, Migration, Millis, Origin, OriginOperation, OriginSettings, Proposal,
+    Remote, Secret, SiteLink, SitePolicy, limits,
 };
 use roster_ops::origins::{OriginList, StatusDepth, Waiver};
 use roster_schema::{
@@ -55,17 +58,19 @@ fn waived_kinds(names: &[impl AsRef<str>]) -> Result<Waiver, ApiError> {
     })
 }
 
-/// The blockers that the operator accepts: all with `force`, otherwise those in `waive`.
-fn parse_waiver(request: &BlockerWaiver) -> ApiResult<Waiver> {
-    if request.force {
+/// The blockers that the operator accepts: all with `force`, otherwise those in `waive`. A plan
+/// looks for none.
+fn parse_waiver(context: &Context, request: &BlockerWaiver) -> ApiResult<Waiver> {
+    if request.force || context.is_plan() {
         Ok(Waiver::All)
     } else {
         waived_kinds(&request.waive)
     }
 }
 
-/// Validates how to reach the other registry: addresses, credentials and CA.
-fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
+/// Validates how to reach the other registry: addresses, credentials and CA. What the request omits
+/// is as in `stored`.
+fn parse_remote(request: &RemoteServers, stored: &Remote) -> ApiResult<Remote> {
     let urls: Vec<String> = request
         .urls
         .iter()
@@ -73,61 +78,85 @@ fn parse_remote(request: &RemoteServers) -> ApiResult<Remote> {
         .collect();
     require((1..=32).contains(&urls.len()), "name 1 to 32 addresses")?;
 
-    let login = parse_login(&request.user, &request.password)?;
+    let login = parse_login(request, &urls, stored)?;
 
+    let ca = request.ca.as_ref().or(stored.ca.as_ref());
+    let ca = ca.filter(|ca| !ca.is_empty()).cloned();
     require(
-        request.ca.len() <= MAX_CA_BYTES && !request.ca.contains("PRIVATE KEY"),
+        ca.as_ref()
+            .is_none_or(|ca| ca.len() <= MAX_CA_BYTES && !ca.contains("PRIVATE KEY")),
         "the CA must be 64 KiB of certificates at most",
     )?;
-    let ca = if request.ca.is_empty() {
-        None
-    } else {
-        Some(request.ca.clone())
-    };
 
     Ok(Remote { urls, login, ca })
 }
 
-/// Validates the user and the password. Without both, the other registry needs no login.
-fn parse_login(user: &str, password: &str) -> ApiResult<Option<(String, Secret)>> {
-    if user.is_empty() {
+/// Validates the user and the password for `urls`. Without both, the other registry needs no login.
+fn parse_login(
+    request: &RemoteServers,
+    urls: &[String],
+    stored: &Remote,
+) -> ApiResult<Option<(String, Secret)>> {
+    let stored_user = stored.login.as_ref().map(|(user, _)| user);
+    let user = request.user.as_ref().or(stored_user);
+    let password = request.password.as_deref().unwrap_or_default();
+    let Some(user) = user.filter(|user| !user.is_empty()) else {
         require(password.is_empty(), "a password needs a user")?;
         return Ok(None);
+    };
+
+    if request.password.is_none() && Some(user) == stored_user {
+        // Otherwise a mistyped address would get a password that the sender may not even know.
+        require(
+            urls.iter().all(|url| stored.urls.contains(url)),
+            "the stored password is not sent to a new address; enter the credentials again",
+        )?;
+        return Ok(stored.login.clone());
     }
     require(
         user.len() + password.len() <= MAX_LOGIN_BYTES,
         "the user and the password must be 1 KiB at most",
     )?;
-    Ok(Some((user.to_owned(), password.into())))
+    Ok(Some((user.clone(), password.into())))
 }
 
-/// Validates the parameter `name`, which says for how long something stays, and fills in its
-/// default.
-fn parse_delay(name: &str, delay: Option<Millis>, default: Millis) -> ApiResult<Millis> {
+/// Validates the parameter `name`, which says for how long something stays.
+fn parse_delay(name: &str, delay: Millis) -> ApiResult<Millis> {
     require(
-        delay <= Some(86_400_000),
+        delay <= 86_400_000,
         &format!("{name} must be a day at most"),
     )?;
-    Ok(delay.unwrap_or(default))
+    Ok(delay)
 }
 
-/// Validates the settings of a migration from Nacos, and fills in the defaults.
-fn parse_migration(request: &MigrationRequest) -> ApiResult<Migration> {
-    let rate = request.max_requests_per_second.unwrap_or(5_000);
+/// Validates the settings of a migration from Nacos. Those that the request omits are as in the
+/// `running` migration, or else have their defaults.
+fn parse_migration(
+    request: &MigrationRequest,
+    running: Option<&Migration>,
+) -> ApiResult<Migration> {
+    let defaults = Migration {
+        rate: 5_000,
+        hold: 45_000,
+        ..Migration::default()
+    };
+    let kept = running.unwrap_or(&defaults);
+
+    let rate = request.max_requests_per_second.unwrap_or(kept.rate);
     require(
         (50..=1_000_000).contains(&rate),
         "maxRequestsPerSecond must be from 50 to 1000000",
     )?;
-    let hold = parse_delay("retainMissingMillis", request.retain_missing_millis, 45_000)?;
+    let hold = request.retain_missing_millis.unwrap_or(kept.hold);
 
     Ok(Migration {
-        remote: parse_remote(&request.remote)?,
-        grpc_tls: request.grpc_tls,
+        remote: parse_remote(&request.remote, &kept.remote)?,
+        grpc_tls: request.grpc_tls.or(kept.grpc_tls),
         rate,
-        hold,
-        read_only: request.read_only,
-        overwrite: request.overwrite,
-        skip_users: request.skip_users,
+        hold: parse_delay("retainMissingMillis", hold)?,
+        read_only: request.read_only.unwrap_or(kept.read_only),
+        overwrite: request.overwrite.unwrap_or(kept.overwrite),
+        skip_users: request.skip_users.unwrap_or(kept.skip_users),
     })
 }
 
@@ -157,25 +186,50 @@ fn parse_service_pattern(pattern: &str) -> ApiResult<[String; 3]> {
     parts.try_into().map_err(|_| bad_request(RULE))
 }
 
-/// Validates the site's name and the settings of its link, and fills in the defaults.
-fn parse_site_link(request: &SiteLinkRequest) -> ApiResult<SiteLink> {
-    check_site_name(&request.site)?;
-    let services = parse_service_pattern(request.service_pattern.as_deref().unwrap_or("*:*:*"))?;
-    let priority = request.priority.unwrap_or(1);
-    let hold = parse_delay("failbackDelayMillis", request.failback_delay_millis, 30_000)?;
-    let budget = request.max_instances.unwrap_or(200_000);
+/// Validates the settings of a link. Those that the request omits are as in the `existing` link, or
+/// else have their defaults.
+fn parse_site_link(request: &SiteLinkRequest, existing: Option<&SiteLink>) -> ApiResult<SiteLink> {
+    let defaults = SiteLink {
+        remote: Remote::default(),
+        services: ["*"; 3].map(String::from),
+        priority: 1,
+        hold: 30_000,
+        budget: 200_000,
+    };
+    let kept = existing.unwrap_or(&defaults);
+
+    let services = match &request.service_pattern {
+        Some(pattern) => parse_service_pattern(pattern)?,
+        None => kept.services.clone(),
+    };
+    let hold = request.failback_delay_millis.unwrap_or(kept.hold);
+    let budget = request.max_instances.unwrap_or(kept.budget);
     require(
         (1..=limits::IMPORTS).contains(&budget),
         &format!("maxInstances must be from 1 to {}", limits::IMPORTS),
     )?;
 
     Ok(SiteLink {
-        remote: parse_remote(&request.remote)?,
+        remote: parse_remote(&request.remote, &kept.remote)?,
         services,
-        priority,
-        hold,
+        priority: request.priority.unwrap_or(kept.priority),
+        hold: parse_delay("failbackDelayMillis", hold)?,
         budget,
     })
+}
+
+/// The origin of this name as the cluster has it now, if it runs.
+async fn current_origin(context: &Context, name: &str) -> ApiResult<Option<Origin>> {
+    context.api.group.catch_up().await?;
+    Ok(context.api.bridges.origin(name))
+}
+
+fn prepare<O: Send + 'static>(
+    context: &Context,
+    operation: OriginOperation,
+    response: O,
+) -> Prepared<'_, O> {
+    Prepared::proposing(context, vec![Proposal::Origin(operation)], response)
 }
 
 /// `GET /roster/v1/origins`: the status of all registries from which instances are imported,
@@ -201,7 +255,7 @@ pub(crate) async fn check(
 ) -> ApiResult<SourceInventory> {
     Ok(context
         .api
-        .check_migration(&parse_migration(&request)?)
+        .check_migration(&parse_migration(&request, None)?)
         .await?)
 }
 
@@ -210,13 +264,25 @@ pub(crate) async fn check(
 pub(crate) async fn start(
     context: &Context,
     request: MigrationRequest,
-) -> ApiResult<MigrationStartResponse> {
-    let (operation, source) = context
-        .api
-        .start_migration(&parse_migration(&request)?, &waived_kinds(&request.waive)?)
-        .await?;
-    commit(context, Proposal::Origin(operation)).await?;
-    Ok(MigrationStartResponse { source })
+) -> ApiResult<Prepared<'_, MigrationStartResponse>> {
+    let running = current_origin(context, Origin::NACOS).await?;
+    let migration = parse_migration(&request, running.as_ref().and_then(Origin::migration))?;
+    let waiver = waived_kinds(&request.waive)?;
+
+    let (operation, source) = if context.is_plan() {
+        let settings = OriginSettings::Nacos(migration.clone());
+        let origin = context
+            .api
+            .new_origin(Origin::NACOS, &migration.remote, settings)?;
+        (OriginOperation::Start(Box::new(origin)), String::new())
+    } else {
+        context.api.start_migration(&migration, &waiver).await?
+    };
+    Ok(prepare(
+        context,
+        operation,
+        MigrationStartResponse { source },
+    ))
 }
 
 /// `POST /roster/v1/migration/switch-config`: makes Roster the side on which configs are changed,
@@ -224,10 +290,10 @@ pub(crate) async fn start(
 pub(crate) async fn switch_configs(
     context: &Context,
     request: SwitchConfigsRequest,
-) -> ApiResult<ChangeResponse> {
-    let waiver = parse_waiver(&request.waiver)?;
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
+    let waiver = parse_waiver(context, &request.waiver)?;
     let operation = context.api.switch_configs(!request.back, &waiver).await?;
-    commit(context, Proposal::Origin(operation)).await
+    Ok(prepare(context, operation, CHANGED))
 }
 
 /// `POST /roster/v1/cluster/resume-exports`: lets a restored cluster write to its origins.
@@ -236,42 +302,65 @@ pub(crate) async fn resume_exports(context: &Context, _: NoInput) -> ApiResult<C
 }
 
 /// `POST /roster/v1/migration/finish`: completes the migration, unless a blocker remains.
-pub(crate) async fn finish(context: &Context, request: BlockerWaiver) -> ApiResult<ChangeResponse> {
+pub(crate) async fn finish(
+    context: &Context,
+    request: BlockerWaiver,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let operation = context
         .api
-        .finish_migration(&parse_waiver(&request)?)
+        .finish_migration(&parse_waiver(context, &request)?)
         .await?;
-    commit(context, Proposal::Origin(operation)).await
+    Ok(prepare(context, operation, CHANGED))
 }
 
 /// `POST /roster/v1/migration/abort`: gives up the migration, unless a blocker remains.
-pub(crate) async fn abort(context: &Context, request: BlockerWaiver) -> ApiResult<ChangeResponse> {
+pub(crate) async fn abort(
+    context: &Context,
+    request: BlockerWaiver,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let operation = context
         .api
-        .abort_migration(&parse_waiver(&request)?)
+        .abort_migration(&parse_waiver(context, &request)?)
         .await?;
-    commit(context, Proposal::Origin(operation)).await
+    Ok(prepare(context, operation, CHANGED))
 }
 
 /// `POST /roster/v1/sites`: links another site, whose instances are then imported, or changes its
 /// link.
-pub(crate) async fn link(context: &Context, request: SiteLinkRequest) -> ApiResult<ChangeResponse> {
-    let link = parse_site_link(&request)?;
-    let waiver = parse_waiver(&request.waiver)?;
-    let operation = context.api.link_site(&request.site, &link, &waiver).await?;
-    commit(context, Proposal::Origin(operation)).await
+pub(crate) async fn link(
+    context: &Context,
+    request: SiteLinkRequest,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
+    let site = &request.site;
+    check_site_name(site)?;
+    let existing = current_origin(context, site).await?;
+    let link = parse_site_link(&request, existing.as_ref().and_then(Origin::link))?;
+
+    let operation = if context.is_plan() {
+        let settings = OriginSettings::Site(link.clone());
+        let origin = context.api.new_origin(site, &link.remote, settings)?;
+        OriginOperation::Start(Box::new(origin))
+    } else {
+        let waiver = parse_waiver(context, &request.waiver)?;
+        context.api.link_site(site, &link, &waiver).await?
+    };
+    Ok(prepare(context, operation, CHANGED))
 }
 
 /// `DELETE /roster/v1/sites`: ends the link to a site, unless a blocker remains.
 pub(crate) async fn unlink(
     context: &Context,
     params: UnlinkSiteParams,
-) -> ApiResult<ChangeResponse> {
-    let waiver = waived_kinds(&split_list(&params.waive))?;
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
+    let waiver = if context.is_plan() {
+        Waiver::All
+    } else {
+        waived_kinds(&split_list(&params.waive))?
+    };
     let site = params.site.required()?;
     resolve::site(context, site).await?;
     let operation = context.api.unlink_site(site, &waiver).await?;
-    commit(context, Proposal::Origin(operation)).await
+    Ok(prepare(context, operation, CHANGED))
 }
 
 /// `POST /roster/v1/services/sites`: sets when the callers of a service get the instances of linked

@@ -150,7 +150,10 @@ pub(crate) async fn plan(
     for step in request.steps {
         context.memory.add(VALUE_BYTES)?;
         let change = match prepare(context, &step, &new_namespaces).await {
-            Some(Ok(change)) => change,
+            Some(Ok(change)) => Change {
+                seen: step.seen,
+                ..change
+            },
             Some(Err(error)) => {
                 planner.add_rejected(error.body(context.language()));
                 continue;

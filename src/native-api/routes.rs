@@ -144,15 +144,17 @@ routes! {
     LIST_ORIGINS => origins::list, ListOrigins;
     CHECK_MIGRATION => origins::check, CheckMigration,
         body_bytes: MEDIUM_BODY_BYTES, timeout: origins::CHECK_TIMEOUT;
-    START_MIGRATION => origins::start, StartMigration,
+    START_MIGRATION => origins::start as Prepared, StartMigration,
         body_bytes: MEDIUM_BODY_BYTES, timeout: OPERATION_REQUEST_TIMEOUT;
     RESUME_EXPORTS => origins::resume_exports, ResumeExports;
-    SWITCH_CONFIGS => origins::switch_configs, SwitchConfigs, timeout: origins::CHECK_TIMEOUT;
-    FINISH_MIGRATION => origins::finish, FinishMigration, timeout: origins::CHECK_TIMEOUT;
-    ABORT_MIGRATION => origins::abort, AbortMigration, timeout: origins::CHECK_TIMEOUT;
-    LINK_SITE => origins::link, LinkSite,
+    SWITCH_CONFIGS => origins::switch_configs as Prepared, SwitchConfigs,
+        timeout: origins::CHECK_TIMEOUT;
+    FINISH_MIGRATION => origins::finish as Prepared, FinishMigration,
+        timeout: origins::CHECK_TIMEOUT;
+    ABORT_MIGRATION => origins::abort as Prepared, AbortMigration, timeout: origins::CHECK_TIMEOUT;
+    LINK_SITE => origins::link as Prepared, LinkSite,
         body_bytes: MEDIUM_BODY_BYTES, timeout: OPERATION_REQUEST_TIMEOUT;
-    UNLINK_SITE => origins::unlink, UnlinkSite;
+    UNLINK_SITE => origins::unlink as Prepared, UnlinkSite;
     SET_SITE_POLICY => origins::set_policy as Prepared, SetSitePolicy;
     GET_DOCTOR_REPORT => diagnostics::doctor, GetDoctorReport, while_loading: true;
 
@@ -171,7 +173,7 @@ routes! {
     GRANT_NAMESPACE => accounts::grant as Prepared, GrantNamespace;
     LIST_IDENTITIES => identities::list, ListIdentities;
     REVOKE_IDENTITY => identities::revoke as Prepared, RevokeIdentity;
-    RESTORE_IDENTITY => identities::restore, RestoreIdentity;
+    RESTORE_IDENTITY => identities::restore as Prepared, RestoreIdentity;
     LIST_REJECTIONS => auth::rejections, ListRejections, while_loading: true;
     LIST_AUDIT_ENTRIES => auth::audit_entries, ListAuditEntries, while_loading: true;
     CHANGE_TOKEN_KEY => auth::change_key as Prepared, ChangeTokenKey, while_loading: true;

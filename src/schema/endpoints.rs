@@ -221,7 +221,7 @@ pub static CONFIRM_BACKUP: Endpoint<NoInput, ChangeResponse> =
 pub static RESTORE_NAMESPACE: Endpoint<RestoreNamespaceRequest, RestoreNamespaceResponse> =
     Endpoint::post("/roster/v1/namespaces/restore");
 
-/// Starts a migration from Nacos, or replaces its settings.
+/// Starts a migration from Nacos, or changes its settings.
 pub static START_MIGRATION: Endpoint<MigrationRequest, MigrationStartResponse> =
     Endpoint::post("/roster/v1/migration/start");
 
@@ -237,7 +237,7 @@ pub static FINISH_MIGRATION: Endpoint<BlockerWaiver, ChangeResponse> =
 pub static ABORT_MIGRATION: Endpoint<BlockerWaiver, ChangeResponse> =
     Endpoint::post("/roster/v1/migration/abort");
 
-/// Links another site, or replaces the settings of its link.
+/// Links another site, or changes the settings of its link.
 pub static LINK_SITE: Endpoint<SiteLinkRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/sites");
 

@@ -14,17 +14,17 @@ pub struct RemoteServers {
     #[schemars(example = ["http://127.0.0.1:1"])]
     #[schemars(extend("writeOnly" = true))]
     pub urls: Vec<String>,
-    /// The user as whom the nodes log in there. Default: they do not log in.
-    #[serde(default)]
+    /// The user as whom the nodes log in there. Empty or by default, they do not log in.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("writeOnly" = true))]
-    pub user: String,
-    /// The password of that user.
-    #[serde(default)]
+    pub user: Option<String>,
+    /// The password of that user. A stored one is only kept for the same user and known addresses.
+    #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(extend("writeOnly" = true))]
-    pub password: String,
-    /// The CA of their certificates, as PEM. Default: those that the nodes trust.
-    #[serde(default)]
-    pub ca: String,
+    pub password: Option<String>,
+    /// The CA of their certificates, as PEM. Empty or by default, those that the nodes trust.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ca: Option<String>,
 }
 
 /// The blockers that an operator accepts.
@@ -39,7 +39,7 @@ pub struct BlockerWaiver {
     pub force: bool,
 }
 
-/// The settings of a migration from Nacos.
+/// The settings of a migration from Nacos. While one runs, omitted settings keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct MigrationRequest {
@@ -57,14 +57,14 @@ pub struct MigrationRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retain_missing_millis: Option<Millis>,
     /// Never writes to Nacos.
-    #[serde(default)]
-    pub read_only: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub read_only: Option<bool>,
     /// Replaces values that are different in Roster.
-    #[serde(default)]
-    pub overwrite: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overwrite: Option<bool>,
     /// Leaves out users, roles and permissions.
-    #[serde(default)]
-    pub skip_users: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub skip_users: Option<bool>,
     /// Goes on despite the blockers with these names.
     #[serde(default)]
     pub waive: Vec<String>,
@@ -90,7 +90,7 @@ pub struct SwitchConfigsRequest {
     pub waiver: BlockerWaiver,
 }
 
-/// Links another site, or replaces the settings of its link.
+/// Links another site, or changes its link. Omitted settings then keep their values.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct SiteLinkRequest {

@@ -1,5 +1,7 @@
 //! Plans: what changes would do, before they are made.
 
+use std::collections::BTreeMap;
+
 use compact_str::CompactString;
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize};
@@ -39,6 +41,11 @@ pub struct PlanStep {
     pub path: String,
     /// The body of a `POST`, or the parameters of a `DELETE`.
     pub input: Map<String, Value>,
+    /// The attributes as the sender last saw them, in the form of the `fields` of a plan. An
+    /// attribute that is left out was not set. If the step would replace another value, the plan
+    /// has the warning `changed-meanwhile`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub seen: Option<BTreeMap<String, String>>,
 }
 
 impl From<EndpointRequest> for PlanStep {
@@ -53,6 +60,7 @@ impl From<EndpointRequest> for PlanStep {
             method: request.method.to_string(),
             path: request.path.to_owned(),
             input,
+            seen: None,
         }
     }
 }
@@ -108,9 +116,13 @@ pub struct StepPlan {
     /// For a draft: how it was combined with the changes since its `baseRevision`. For a forced
     /// promotion: `overwritten` if it undoes a change.
     pub merge: MergeOutcome,
+    /// Only if the step has `seen`: whether it would replace a value that differs from those.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub changed_meanwhile: Option<bool>,
     /// For an import: the files that are no configs.
     pub ignored: Vec<String>,
-    /// The requests that take the step back, for configs, overrides, drains and maintenance.
+    /// The requests that take the step back, for configs, overrides, drains and maintenance. Plan
+    /// them first, to learn whether they would also take back a later change.
     pub undo_steps: Vec<PlanStep>,
 }
 
@@ -188,6 +200,8 @@ pub enum ValueKind {
     Revocation,
     /// The key that signs tokens.
     TokenKey,
+    /// The migration from Nacos, or the link to a site.
+    Origin,
 }
 
 /// What a plan does with one value.
@@ -217,6 +231,22 @@ pub struct FieldChange {
     pub old_value: String,
     /// Its value afterwards.
     pub new_value: String,
+}
+
+impl FieldChange {
+    /// Says that the attribute `name` gets another value, without showing either.
+    pub fn of_secret(name: &str) -> Self {
+        Self {
+            name: name.into(),
+            old_value: "(current)".into(),
+            new_value: "(new)".into(),
+        }
+    }
+
+    /// Whether the values are hidden, so that nobody can have seen them.
+    pub fn is_secret(&self) -> bool {
+        *self == Self::of_secret(&self.name)
+    }
 }
 
 /// Clients on all nodes.
@@ -280,6 +310,9 @@ impl PlanWarning {
         "unreadable",
         "revert-incomplete",
         "not-revertible",
+        "changed-meanwhile",
+        "ends-earlier",
+        "invalid-syntax",
     ];
 }
 

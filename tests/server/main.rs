@@ -58,6 +58,7 @@ mod support;
 mod temporary_state;
 mod tls;
 mod udp;
+mod unseen_changes;
 mod unserved;
 mod watch;
 mod writes;

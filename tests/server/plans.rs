@@ -13,13 +13,13 @@ const PROMOTE: &str = "/roster/v1/configs/promote";
 const AUDIT: &str = "/roster/v1/access/audit";
 const OVERRIDE: &str = "/roster/v1/instances/override";
 
-async fn post(node: &Node, token: &str, target: &str, body: &Value) -> Value {
+pub async fn post(node: &Node, token: &str, target: &str, body: &Value) -> Value {
     let (_, answer) = ask(node, "POST", target, token, Some(body)).await;
     serde_json::from_str(&answer).expect("JSON")
 }
 
 /// The plan for some requests to one path.
-async fn plan(node: &Node, token: &str, path: &str, inputs: &[&Value]) -> Value {
+pub async fn plan(node: &Node, token: &str, path: &str, inputs: &[&Value]) -> Value {
     let steps = inputs
         .iter()
         .map(|input| json!({"method": "POST", "path": path, "input": input}));
@@ -30,7 +30,7 @@ async fn plan(node: &Node, token: &str, path: &str, inputs: &[&Value]) -> Value 
 }
 
 /// The target of a request that is tied to the first step of a plan.
-fn tied(path: &str, plan: &Value) -> String {
+pub fn tied(path: &str, plan: &Value) -> String {
     let fingerprint = plan["steps"][0]["fingerprint"].as_str().expect("a text");
     format!("{path}?expectedPlan={fingerprint}")
 }

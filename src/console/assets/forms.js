@@ -2,11 +2,15 @@
 //
 //   class="request"   The fields go to `action`: as JSON, or in the query with data-method="DELETE".
 //   data-sure         A question that the visitor must confirm first.
-//   data-planned      The node first makes a plan of the request. The visitor must confirm one that has warnings.
+//   data-seen         The current values that the form shows, as the member `seen` of a step of a plan.
+//   data-without-plan The request has no plan. Only for those that replace no stored value, such as a change of the members.
 //   data-review       The console first shows what the change would do, in a dialog that has the real request.
 //   data-extends      The id of another form whose fields are sent too. With data-complete, also those with data-if-changed.
 //   data-then         The page to open afterwards. Without it, this page is refreshed.
 //   data-download     On a button: the response of its `formaction` is saved as a file with this name.
+//
+// Each request is planned first, and is tied to that plan. The visitor must confirm a plan that has warnings, or that replaces a value
+// which is not in data-seen. So a form that says nothing about its values is safe, and only asks more often.
 //
 // A field with data-literal is a number or a boolean, and with data-nullable it is null when it is empty. A field with data-list
 // is an array, typed with commas. One with data-pairs is an object, typed as `a:1|b:2`. A field `a.b` is the member `b` of the object `a`.
@@ -100,7 +104,14 @@ function describe(answer) {
 /** The request of a form, in the shape of a step of a plan. */
 async function stepOf(form) {
   // Not `form.action`, which may be a field of that name.
-  return { method: form.dataset.method ?? "POST", path: form.getAttribute("action"), input: await parameters(form) };
+  return { method: form.dataset.method ?? "POST", path: form.getAttribute("action"), input: await parameters(form), seen: seenIn(form) };
+}
+
+const seenIn = (form) => form.dataset.seen && JSON.parse(form.dataset.seen);
+
+/** Notes that the visitor knows the values which a request of `form` has set. */
+function remember(form, { newValues }) {
+  if (form.dataset.seen) form.dataset.seen = JSON.stringify({ ...seenIn(form), ...newValues });
 }
 
 /** Sends a request to the API, and returns the answer. With the `fingerprint` of its plan, it is rejected unless it still does the same. */
@@ -127,7 +138,7 @@ async function fetchPart(url, steps) {
   return page.body.firstElementChild;
 }
 
-/** For each step of a plan: its `fingerprint`, and the requests that `undo` it. */
+/** For each step of a plan: its `fingerprint`, its `newValues`, the requests that `undo` it, and whether a value has `changedMeanwhile`. */
 const plannedSteps = (plan) => JSON.parse(plan.dataset.steps);
 
 /** Opens the dialog that shows what a change would do. `source` is a form with a draft, or a button for a stored version. */
@@ -164,14 +175,16 @@ function confirmedAsNew(warning) {
 /** Sends a form, and shows the result. */
 async function submit(form) {
   const step = await stepOf(form);
-  const isPlanned = "planned" in form.dataset;
-  const plan = isPlanned ? await fetchPart(texts.planUrl, [step]) : form.querySelector(".plan");
-  const mustAsk = form.dataset.sure || (isPlanned && "needsReview" in plan.dataset);
+  // The form in a review has its plan already.
+  const shownPlan = form.querySelector(".plan");
+  const plan = shownPlan || "withoutPlan" in form.dataset ? undefined : await fetchPart(texts.planUrl, [step]);
+  const [planned = {}] = (shownPlan ?? plan) ? plannedSteps(shownPlan ?? plan) : [];
+  const mustAsk = form.dataset.sure || plan?.matches("[data-needs-review]");
   if (mustAsk && !(await confirmed(form.dataset.sure, plan))) return;
   report(form, texts.working);
   let answer;
   try {
-    answer = await send(step, plan && plannedSteps(plan)[0].fingerprint);
+    answer = await send(step, planned.fingerprint);
   } catch (error) {
     if (!["plan-outdated", "config-changed", "merge-conflict", "promote-conflict"].includes(error.reason) || !review.contains(form)) throw error;
     // The plan in the dialog is out of date.
@@ -191,7 +204,9 @@ async function submit(form) {
   dialog?.close();
   // The visitor must not miss that a drained host may still get calls.
   report(dialog ? toast : form, describe(answer), "waiting" in answer && (!answer.drained || answer.otherServices.length > 0));
-  document.addEventListener("refreshed", () => form.isConnected && !dialog && (form.reset(), synchronize()), { once: true });
+  remember(form, planned);
+  delete form.dataset.edited;
+  document.addEventListener("refreshed", () => form.isConnected && !dialog && !form.dataset.edited && (form.reset(), synchronize()), { once: true });
   document.dispatchEvent(new Event("changed"));
 }
 
@@ -273,10 +288,11 @@ async function applyAll(button) {
 
   button.disabled = true;
   const undoable = new Map();
-  await Promise.all(plannedSteps(plan).map(({ fingerprint, undo }, row) => inRow(forms[row], async () => {
-    const answer = await send(steps[row], fingerprint);
+  await Promise.all(plannedSteps(plan).map((planned, row) => inRow(forms[row], async () => {
+    const answer = await send(steps[row], planned.fingerprint);
     unchanged.add(forms[row]);
-    if (undo.length > 0) undoable.set(forms[row], undo);
+    remember(forms[row], planned);
+    if (planned.undo.length > 0) undoable.set(forms[row], planned.undo);
     return describe(answer);
   })));
   if (undoable.size > 0) undoStack.push(undoable);
@@ -284,12 +300,22 @@ async function applyAll(button) {
   updateRows();
 }
 
-/** Takes back the last click on the button. Rows that fail can be tried again. */
+/** Takes back the last click on the button, except in the rows that somebody has changed since. Rows that fail can be tried again. */
 async function undoAll(button) {
   button.hidden = true;
+  const plan = await fetchPart(texts.planUrl, [...undoStack.at(-1).values()].flat()).catch((error) => {
+    button.hidden = false;
+    throw error;
+  });
   const undoable = undoStack.pop();
-  await Promise.all([...undoable].map(([form, undo]) => inRow(form, async () => {
-    for (const step of undo) await send({ ...step, path: PREFIX + step.path });
+  const remaining = plannedSteps(plan);
+  const rows = [...undoable].map(([form, undo]) => [form, undo, remaining.splice(0, undo.length)]);
+  await Promise.all(rows.map(([form, undo, plans]) => inRow(form, async () => {
+    if (plans.some((planned) => planned.changedMeanwhile)) throw new Rejection(texts.notUndone);
+    for (const [index, step] of undo.entries()) {
+      await send({ ...step, path: PREFIX + step.path }, plans[index].fingerprint);
+      remember(form, plans[index]);
+    }
     undoable.delete(form);
     unchanged.delete(form);
     form.reset();
@@ -301,7 +327,10 @@ async function undoAll(button) {
 
 /** Notes that the visitor has edited a form, so that its row can be sent again. */
 function edited(form) {
-  if (!preview || !form.matches(".request")) return;
+  if (!form.matches(".request")) return;
+  // A live update must not give the form newer values in data-seen than its fields show. It leaves open dialogs alone anyway.
+  if (!form.closest("dialog")) form.dataset.edited = "true";
+  if (!preview) return;
   if (form.matches("[data-shared]")) unchanged.clear();
   unchanged.delete(form);
   updateRows(PLAN_DELAY_MILLIS);
@@ -350,7 +379,7 @@ const CLICKS = {
   "[data-close]": (button) => button.closest("dialog").close(),
   "button[data-review]": (button) => openReview(button).catch((error) => reportError(toast, error)),
   "[data-submit-all]": (button) => applyAll(button).catch((error) => reportError(toast, error)),
-  "[data-undo-all]": undoAll,
+  "[data-undo-all]": (button) => undoAll(button).catch((error) => reportError(toast, error)),
   "#toast": () => toast.replaceChildren(),
   "[data-select-all]": (box) => box.form.querySelectorAll("tbody [type=checkbox]").forEach((one) => (one.checked = box.checked)),
   "[data-add-pair]": (button) => {
@@ -408,10 +437,24 @@ document.addEventListener("refreshed", synchronize);
 window.addEventListener("pageshow", synchronize);
 synchronize();
 
-// The browser asks before a draft is discarded.
+// The browser asks before a draft is discarded, and Back returns to it. The browser itself would restore the fields, but not the
+// revision from which the draft began.
+
+const editor = document.querySelector("#config");
+const draftFields = () => [...editor.querySelectorAll("input:not([type=hidden]), select, textarea, [name=baseRevision]")];
+const draftKey = (field) => field.id || field.name;
+
+if (editor && performance.getEntriesByType("navigation")[0]?.type === "back_forward") {
+  for (const field of draftFields()) field.value = history.state?.draft?.[draftKey(field)] ?? field.value;
+  synchronize();
+}
+
 window.addEventListener("beforeunload", (event) => {
-  const fields = document.querySelectorAll("#config:not([data-saved]) :is(textarea, [data-if-changed])");
-  if ([...fields].some(isChanged)) event.preventDefault();
+  if (!editor) return;
+  const edits = "saved" in editor.dataset ? [] : draftFields().filter(isChanged);
+  if (edits.length > 0) event.preventDefault();
+  const kept = edits.length > 0 ? [...edits, editor.elements.content, editor.elements.baseRevision] : [];
+  history.replaceState({ draft: Object.fromEntries(kept.map((field) => [draftKey(field), field.value])) }, "");
 });
 
 document.addEventListener("keydown", (event) => {

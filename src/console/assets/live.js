@@ -73,6 +73,11 @@ function prepareTables(root) {
   }
 }
 
+/** After Back, a browser restores fields by their position, although the page may have other rows and values by then. */
+function preventRestore(root) {
+  for (const form of root.forms) form.setAttribute("autocomplete", "off");
+}
+
 /** Makes `old` equal to `next`. Elements stay, with their focus, their selection and what the visitor entered. */
 function update(old, next) {
   if (old.nodeName !== next.nodeName) return old.replaceWith(next);
@@ -80,8 +85,8 @@ function update(old, next) {
     if (old.data !== next.data) old.data = next.data;
     return;
   }
-  // An output has what the visitor's last request gave, and an open dialog what the visitor is entering.
-  if (old.nodeType !== Node.ELEMENT_NODE || old.matches("[data-keep], output, dialog[open]")) return;
+  // An output has what the visitor's last request gave, and an open dialog or an edited form what the visitor is entering.
+  if (old.nodeType !== Node.ELEMENT_NODE || old.matches("[data-keep], [data-edited], output, dialog[open]")) return;
   const names = new Set([...old.getAttributeNames(), ...next.getAttributeNames()]);
   for (const name of names) {
     if (name === "open") continue;
@@ -135,6 +140,7 @@ async function load() {
     if (response.redirected || page.body.matches(".login")) return location.reload();
     localize(page);
     prepareTables(page);
+    preventRestore(page);
     update(main, page.querySelector("main"));
     stale.hidden = true;
     isLoggedOut = false;
@@ -240,6 +246,7 @@ window.addEventListener("focus", checkSession);
 
 localize(document);
 prepareTables(document);
+preventRestore(document);
 // On a phone not all links have room.
 if (matchMedia("(max-width: 40rem)").matches) document.querySelector(".sections [aria-current]")?.scrollIntoView({ block: "nearest", inline: "center" });
 if (main.dataset.watch) {

@@ -26,6 +26,9 @@ plan-instances = { $count } instances
 plan-rejects-http = HTTP clients that will be denied: { $count } ({ $names }). Instances that depend on their heartbeats will expire.
 plan-clients-unknown = Not all clients could be counted, so more of them may be affected.
 plan-unreadable = The preview omits changes that you have no permission to read.
+plan-changed-meanwhile = Someone else has changed { $names } in the meantime. This would overwrite their change.
+plan-ends-earlier = This shortens the current maintenance or password rotation of { $names }.
+plan-invalid-syntax = These configs have invalid syntax, so applications may fail to load them: { $names }
 
 ## `roster doctor`: what each node finds
 

@@ -26,6 +26,9 @@ plan-instances = { $count } 个实例
 plan-rejects-http = 将被拒绝的 HTTP 客户端：{ $count }（{ $names }）。依赖其心跳的实例将被移除。
 plan-clients-unknown = 未能统计全部客户端，受影响的客户端可能更多。
 plan-unreadable = 预览不包含你无权读取的内容的修改。
+plan-changed-meanwhile = 其他人在此期间修改了 { $names }。继续操作会覆盖对方的修改。
+plan-ends-earlier = 此操作会缩短 { $names } 当前的维护期或密码轮换期。
+plan-invalid-syntax = 以下配置存在语法错误，应用可能无法加载：{ $names }
 
 ## `roster doctor`: what each node finds
 

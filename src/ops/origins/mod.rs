@@ -571,7 +571,7 @@ impl Ops {
 
     /// Builds an origin with these settings, without storing it. Fails if a URL is invalid or
     /// points to this cluster, or if the cluster has too many other origins.
-    fn new_origin(
+    pub fn new_origin(
         &self,
         name: &str,
         remote: &Remote,

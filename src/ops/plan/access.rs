@@ -15,8 +15,8 @@ use super::{Planner, impact::affected};
 /// The passwords of a user at one moment.
 #[derive(PartialEq)]
 pub(super) struct Passwords {
-    /// The hash of the current password. It is compared, but never shown.
-    current: CompactString,
+    /// The salted hash of the current password. It is never shown.
+    pub(super) current: CompactString,
     /// When each old password ends.
     old_ends: Vec<Millis>,
 }
@@ -40,15 +40,6 @@ pub(super) fn kind_and_name(key: &CommittedKey) -> Option<(ValueKind, String)> {
     })
 }
 
-/// Says that the field `name` gets another value, without showing either.
-pub(super) fn replaced_secret(name: &str) -> FieldChange {
-    FieldChange {
-        name: name.into(),
-        old_value: "(current)".into(),
-        new_value: "(new)".into(),
-    }
-}
-
 impl From<User> for Passwords {
     fn from(user: User) -> Self {
         Self {
@@ -68,7 +59,7 @@ impl Passwords {
     pub(super) fn changed_fields(&self, newer: &Self) -> Vec<FieldChange> {
         let mut changes = Vec::new();
         if self.current != newer.current {
-            changes.push(replaced_secret("password"));
+            changes.push(FieldChange::of_secret("password"));
         }
         if self.old_ends != newer.old_ends {
             changes.push(FieldChange {
@@ -78,6 +69,13 @@ impl Passwords {
             });
         }
         changes
+    }
+
+    /// When the last old password ends. `None` if `other` has another current password, because
+    /// that begins another rotation.
+    pub(super) fn rotation_end(&self, other: &Self) -> Option<Millis> {
+        let end = self.old_ends.iter().copied().max();
+        end.filter(|_| self.current == other.current)
     }
 
     fn describe_ends(&self) -> String {

@@ -14,7 +14,7 @@ use roster_schema::{
     AffectedClients, ChangePlan, ConfigListenerEntry, PlanAction, PlanWarning, ServiceImpact,
 };
 
-use super::{Planner, access};
+use super::{Findings, Planner, access};
 use crate::{
     Ops, OpsError, dependencies::app_or_ip, subscribers::PushStatus, user_clients::UserClientQuery,
 };
@@ -29,6 +29,8 @@ const MANY_CONFIGS: usize = 5;
 const AT_ONCE: usize = 16;
 /// The most applications that are named for one config or service.
 const MAX_APPLICATIONS: usize = 8;
+/// The most values that one warning names.
+const MAX_NAMES: usize = 8;
 
 /// The instances of a service that clients can call.
 pub(super) struct AvailableInstances {
@@ -160,6 +162,7 @@ impl Ops {
                 },
                 has_unknown_clients: false,
             };
+            assessment.add_findings(&planner.findings);
             assessment.add_listeners(&planner.contents).await?;
             let access_changes = planner.access_changes();
             assessment.add_user_clients(access_changes).await?;
@@ -188,6 +191,24 @@ impl Assessment<'_> {
         debug_assert!(PlanWarning::KINDS.contains(&kind));
         let kind = kind.to_owned();
         self.plan.warnings.push(PlanWarning { kind, message });
+    }
+
+    fn add_findings(&mut self, findings: &Findings) {
+        if !findings.changed_meanwhile.is_empty() {
+            let names = first_names(&findings.changed_meanwhile);
+            let message = phrase!(self.language, "plan-changed-meanwhile", names);
+            self.warn("changed-meanwhile", message);
+        }
+        if !findings.shortened.is_empty() {
+            let names = first_names(&findings.shortened);
+            let message = phrase!(self.language, "plan-ends-earlier", names);
+            self.warn("ends-earlier", message);
+        }
+        if !findings.invalid_copies.is_empty() {
+            let names = first_names(&findings.invalid_copies);
+            let message = phrase!(self.language, "plan-invalid-syntax", names);
+            self.warn("invalid-syntax", message);
+        }
     }
 
     /// Whether some node has not counted its clients. One that is down may only be cut off, or its
@@ -399,6 +420,15 @@ impl Assessment<'_> {
         }
         plan.fingerprint = format!("{:016x}", fingerprint.finish());
         plan
+    }
+}
+
+/// Lists the first [`MAX_NAMES`] of some names, and counts the others.
+fn first_names(names: &[String]) -> String {
+    let (first, others) = names.split_at(names.len().min(MAX_NAMES));
+    match others.len() {
+        0 => first.join(", "),
+        count => format!("{} (+{count})", first.join(", ")),
     }
 }
 

@@ -3,13 +3,17 @@
 //! The handler of a change checks its request and builds a [`Change`], whether that is then made
 //! or only planned. A [`Planner`] applies such changes to a copy of the node's data, and compares
 //! each value (`subject.rs`) before and after. `impact.rs` then asks all nodes who is affected.
-//! `access.rs` has both parts for users, roles and permissions.
+//! `access.rs` has both parts for users, roles and permissions, and `origin.rs` describes origins.
 
 mod access;
 mod impact;
+mod origin;
 mod subject;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    slice,
+};
 
 use compact_str::CompactString;
 use roster_auth::Principal;
@@ -23,8 +27,8 @@ use roster_model::{
     Proposal, RegistryError, ServiceKey,
 };
 use roster_schema::{
-    ChangeAuthor, ConfigVersion, ErrorResponse, MergeOutcome, PlanAction, PlanStep, PlannedChange,
-    RemoveConfigParams, RestoreConfigRequest, StepPlan, ValueKind, endpoints,
+    ChangeAuthor, ConfigVersion, ErrorResponse, FieldChange, MergeOutcome, PlanAction, PlanStep,
+    PlannedChange, RemoveConfigParams, RestoreConfigRequest, StepPlan, ValueKind, endpoints,
 };
 
 use self::{
@@ -72,6 +76,8 @@ pub struct Change {
     pub merge: MergeOutcome,
     /// The request that takes the change back. The planner derives those for configs itself.
     pub undo: Option<PlanStep>,
+    /// The attributes as the sender last saw them. See [`PlanStep::seen`].
+    pub seen: Option<BTreeMap<String, String>>,
 }
 
 impl From<Vec<Proposal>> for Change {
@@ -121,9 +127,21 @@ pub struct Planner {
     /// The configs that were replaced or removed, each with the revision that a revert needs.
     superseded: Vec<(ConfigKey, u64)>,
     has_incomplete_revert: bool,
+    findings: Findings,
     diff_bytes_left: usize,
     diff_lines_left: usize,
     diff_budget: DiffBudget,
+}
+
+/// The names of the values that deserve a warning, whichever clients use them.
+#[derive(Default)]
+struct Findings {
+    /// They are no longer as the sender saw them.
+    changed_meanwhile: Vec<String>,
+    /// Their maintenance or their old password would end earlier.
+    shortened: Vec<String>,
+    /// They are copies of configs whose syntax is invalid.
+    invalid_copies: Vec<String>,
 }
 
 /// The step that is being added.
@@ -133,6 +151,7 @@ struct OpenStep {
     fingerprint: Fingerprint,
     is_copy: bool,
     is_namespace_confirmed: bool,
+    seen: Option<BTreeMap<String, String>>,
     /// The names of [`Change::unreverted`].
     unreverted: BTreeSet<String>,
     /// The configs that it changes, each with the index of its change.
@@ -153,6 +172,7 @@ impl Ops {
             written: BTreeSet::new(),
             superseded: Vec::new(),
             has_incomplete_revert: false,
+            findings: Findings::default(),
             diff_bytes_left: DIFF_BYTES,
             diff_lines_left: DIFF_LINES,
             diff_budget: DiffBudget::default(),
@@ -185,8 +205,10 @@ impl Planner {
         let mut step = OpenStep {
             is_copy: change.is_copy,
             is_namespace_confirmed: change.is_namespace_confirmed,
+            seen: change.seen,
             ..OpenStep::default()
         };
+        step.plan.changed_meanwhile = step.seen.is_some().then_some(false);
         self.has_incomplete_revert |= change.is_incomplete_revert;
         step.unreverted = BTreeSet::from_iter(change.unreverted.iter().map(|row| row.name.clone()));
         step.plan.changes = change.unreverted;
@@ -227,7 +249,10 @@ impl Planner {
             step.plan.changes[*index].gray_releases = self.run.configs().gray_names(key);
         }
 
-        step.plan.undo_steps.extend(change.undo);
+        if let Some(mut undo) = change.undo {
+            undo.seen = Some(new_values(&step.plan.changes));
+            step.plan.undo_steps.push(undo);
+        }
         self.steps.push(StepPlan {
             fingerprint: Some(format!("{:016x}", step.fingerprint.finish())),
             merge: change.merge,
@@ -337,9 +362,29 @@ impl Planner {
             let after = after.unwrap_or_default();
 
             let (kind, name) = subject.kind_and_name();
-            step.fingerprint.text(&name);
+            let fields = before.changed_fields(&after);
+            // A random id differs between a plan and its request.
+            if (kind, action) != (ValueKind::Namespace, PlanAction::Create) {
+                step.fingerprint.text(&name);
+            }
             before.hash(&mut step.fingerprint);
+            before.hash_stored_password(&mut step.fingerprint);
             after.hash(&mut step.fingerprint);
+            // The snapshots hash neither secrets nor times, but a request must not replace others.
+            for field in fields.iter().filter(|field| !field.old_value.is_empty()) {
+                step.fingerprint.text(&field.name);
+                step.fingerprint.text(&field.old_value);
+            }
+
+            if let Some(seen) = &step.seen
+                && fields.iter().any(|field| replaces_unseen(field, seen))
+            {
+                step.plan.changed_meanwhile = Some(true);
+                self.findings.changed_meanwhile.push(name.clone());
+            }
+            if after.ends_before(&before) {
+                self.findings.shortened.push(name.clone());
+            }
 
             // A revert that only restores the record of the last apply has listed the config
             // already.
@@ -356,7 +401,7 @@ impl Planner {
                 ..PlannedChange::default()
             };
             if action != PlanAction::Remove {
-                change.fields = before.changed_fields(&after);
+                change.fields = fields;
             }
             if let Subject::Stored(key, _) = &subject
                 && access::kind_and_name(key).is_some()
@@ -400,7 +445,10 @@ impl Planner {
             change.previous_author = Some(ChangeAuthor::from(&before.changed).name().to_owned());
         }
         if gray.is_empty() {
-            step.plan.undo_steps.extend(undo_of_config(before, after));
+            if let Some(mut undo) = undo_of_config(before, after) {
+                undo.seen = Some(new_values(slice::from_ref(change)));
+                step.plan.undo_steps.push(undo);
+            }
             step.configs.push((content.position.1, key.clone()));
             self.superseded
                 .extend(before.map(|before| (key.clone(), before.revision)));
@@ -421,6 +469,10 @@ impl Planner {
             && after.attributes.data_key.is_none()
         {
             change.syntax_error = syntax::check(after.attributes.format, &new_text).err();
+        }
+        // Other requests are rejected for invalid syntax, unless their sender accepts it.
+        if step.is_copy && change.syntax_error.is_some() {
+            self.findings.invalid_copies.push(change.name.clone());
         }
 
         let diff = self.diff_budget.compare(&old_text, &new_text);
@@ -446,6 +498,23 @@ impl Planner {
             ..PlannedChange::default()
         }
     }
+}
+
+/// The values that these changes give to attributes: what the sender has seen once they are made.
+pub fn new_values(changes: &[PlannedChange]) -> BTreeMap<String, String> {
+    let fields = changes.iter().flat_map(|change| &change.fields);
+    fields
+        .map(|field| (field.name.clone(), field.new_value.clone()))
+        .collect()
+}
+
+/// Whether the old value of a field is another one than the sender has `seen`.
+fn replaces_unseen(field: &FieldChange, seen: &BTreeMap<String, String>) -> bool {
+    // The list of overrides only repeats the names of other fields.
+    if field.is_secret() || field.name == "overrides" {
+        return false;
+    }
+    field.old_value != seen.get(&field.name).map_or("", String::as_str)
 }
 
 fn text_of(config: Option<&Config>) -> String {

@@ -10,11 +10,17 @@ use roster_auth::shown_values::{ShownValues, flatten};
 use roster_engine::{configs::Configs, description::Description, node::DryRun, registry::address};
 use roster_model::{
     ClientId, CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation, Fingerprint,
-    HealthChecker, HostPort, Millis, Proposal, ServiceKey,
+    HealthChecker, HostPort, Millis, Proposal, Secret, ServiceKey,
 };
 use roster_schema::{FieldChange, ValueKind};
 
-use super::access::{self, Passwords, replaced_secret};
+use super::{
+    access::{self, Passwords},
+    origin,
+};
+
+/// An end that moves by less is the same one, computed with the clock of another node.
+const SAME_END_MILLIS: Millis = 60_000;
 
 /// A value that a write may change.
 #[derive(Clone)]
@@ -34,8 +40,8 @@ pub(super) struct Snapshot {
     /// It depends on the time of the request, so it is compared, but neither shown nor hashed.
     maintenance_end: Option<Millis>,
     pub(super) config: Option<Config>,
-    /// It may have a password, so it is compared, but neither shown nor hashed.
-    checker: Option<HealthChecker>,
+    /// Attributes that may have a password. They are compared, but neither shown nor hashed.
+    secrets: BTreeMap<&'static str, Secret>,
     passwords: Option<Passwords>,
     /// It is not hashed either, because a random key differs between a plan and its request.
     token_key: Option<Box<[u8]>>,
@@ -80,6 +86,7 @@ impl Subject {
                 format!("{} {cluster}", service.full_name()),
             ),
             CommittedKey::Namespace(id) => (ValueKind::Namespace, id.to_string()),
+            CommittedKey::Origin(name) => (ValueKind::Origin, name.to_string()),
             key => access::kind_and_name(key)?,
         };
         Some(Self::Stored(key, shown))
@@ -141,11 +148,32 @@ impl Subject {
                 snapshot.config = run.configs().get(key, gray).cloned();
             }
             CommittedKey::Cluster(service, cluster) => {
-                snapshot.checker = Some(run.service(service).settings(cluster).checker);
+                snapshot.secrets = secrets_of(run.service(service).settings(cluster).checker);
             }
             key => snapshot.add(run.state().get(key)),
         }
         (!snapshot.fields.is_empty()).then_some(snapshot)
+    }
+}
+
+/// The parts of a health check that a plan does not show.
+fn secrets_of(checker: HealthChecker) -> BTreeMap<&'static str, Secret> {
+    match checker {
+        HealthChecker::Http { path, headers, .. } => {
+            let (_, query) = path.reveal().split_once('?').unwrap_or_default();
+            [("pathQuery", query.into()), ("headers", headers)].into()
+        }
+        HealthChecker::Mysql {
+            user,
+            password,
+            command,
+        } => [
+            ("user", user.unwrap_or_default().into()),
+            ("password", password.unwrap_or_default()),
+            ("query", command.unwrap_or_default().into()),
+        ]
+        .into(),
+        HealthChecker::Tcp | HealthChecker::None => BTreeMap::new(),
     }
 }
 
@@ -181,8 +209,21 @@ impl Snapshot {
                 self.set("previousKeys", &keys.previous.len());
                 self.token_key = Some(keys.current);
             }
+            CommittedValue::Origin(origin) => {
+                self.fields = flatten(&origin::shown_settings(&origin));
+                self.secrets = origin::secrets(&origin);
+            }
             _ => {}
         }
+    }
+
+    /// Whether a maintenance or a rotation goes on, but ends earlier than it did `before`.
+    pub(super) fn ends_before(&self, before: &Self) -> bool {
+        let ends = match (&self.passwords, &before.passwords) {
+            (Some(new), Some(old)) => new.rotation_end(old).zip(old.rotation_end(new)),
+            _ => self.maintenance_end.zip(before.maintenance_end),
+        };
+        ends.is_some_and(|(new, old)| old.saturating_sub(new) > SAME_END_MILLIS)
     }
 
     /// The fields that differ in `newer`.
@@ -202,10 +243,23 @@ impl Snapshot {
         if let (Some(before), Some(after)) = (&self.passwords, &newer.passwords) {
             changes.extend(before.changed_fields(after));
         }
+        for (name, secret) in &self.secrets {
+            if newer.secrets.get(name).is_some_and(|new| new != secret) {
+                changes.push(FieldChange::of_secret(name));
+            }
+        }
         if self.token_key.is_some() && self.token_key != newer.token_key {
-            changes.push(replaced_secret("key"));
+            changes.push(FieldChange::of_secret("key"));
         }
         changes
+    }
+
+    /// Adds the password of a user to a fingerprint. Only for the value before a change, because
+    /// the salt of a new password differs between a plan and its request.
+    pub(super) fn hash_stored_password(&self, fingerprint: &mut Fingerprint) {
+        if let Some(passwords) = &self.passwords {
+            fingerprint.text(&passwords.current);
+        }
     }
 
     /// Adds the content of a config to a fingerprint, or the fields of another value.

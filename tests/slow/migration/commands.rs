@@ -195,11 +195,16 @@ async fn read_only_never_writes() {
         client.register("orders", 2).await;
         cli.ok("migrate start URL --read-only", &["exported: nothing"])
             .await;
+        let slower = "migrate start URL --max-requests-per-second 500";
+        cli.ok(slower, &["exported: nothing"]).await;
         cli.ok("migrate switch-config", &[]).await;
         cli.set_config("app", "ours").await;
         sides.roster_lists("orders", &[1, 2]).await;
         sides.rests().await;
         assert_eq!(nacos.state().writes, 0);
+
+        cli.ok("migrate start URL --read-only=false", &[]).await;
+        sides.nacos_lists("orders", &[1, 2]).await;
     })
     .await;
 }

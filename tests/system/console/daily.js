@@ -4,7 +4,7 @@
 import { join } from "node:path";
 import { NacosClient } from "./client.js";
 import { PASSWORD } from "./node.js";
-import { accessible, fillDialog, inspect, logInAs, must, openPage, press, step } from "./steps.js";
+import { accessible, confirmPreview, fillDialog, inspect, logInAs, must, openPage, press, step } from "./steps.js";
 
 const MARKUP = `<i id="injected">'"&amp;</i>`;
 const lines = (...all) => `${all.join("\n")}\n`;
@@ -384,6 +384,7 @@ async function manageUsers(session, user) {
   await page.keyboard.press("Escape");
   await press(page, `Set password: ${user}`);
   await fillDialog(page, { "New password": PASSWORD }, "Save");
+  await confirmPreview(page, "password: (current) → (new)");
   for (const role of [MARKUP, "spare"]) {
     await dialog.waitFor({ state: "detached" });
     await press(page, `Assign a role: ${user}`);

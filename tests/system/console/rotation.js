@@ -3,7 +3,7 @@
 import { NacosClient } from "./client.js";
 import { Session } from "./daily.js";
 import { PASSWORD, RosterNode } from "./node.js";
-import { fillDialog, logInAs, must, openPage, press, step } from "./steps.js";
+import { confirmPreview, fillDialog, logInAs, must, openPage, press, step } from "./steps.js";
 
 const USER = "app-prod";
 const OLD = "the old password";
@@ -55,6 +55,7 @@ async function keepOldPassword(session) {
   await press(page, `Set password: ${USER}`);
   await page.locator("#set-password").getByLabel("The old password expires").selectOption({ label: "in 1 hour" });
   await fillDialog(page, { "New password": NEW }, "Save");
+  await confirmPreview(page, "oldPasswordsExpireAt");
 
   for (const app of ["cart", "orders"]) await oldPasswords(page).getByText(`127.0.0.1 ${app}`).waitFor();
   await session.picture("rotation-clients");
@@ -68,6 +69,7 @@ async function extend({ page, node }) {
   await press(page, `Extend: ${USER}`);
   await page.locator("#extend-rotation").getByLabel("The old password expires").selectOption({ label: "in 7 days" });
   await press(page, "Save");
+  await confirmPreview(page, "oldPasswordsExpireAt");
   await page.locator("#extend-rotation").waitFor({ state: "hidden" });
   must((await end()) - before > 6 * 86_400_000, "the end is not later");
 }

@@ -57,6 +57,13 @@ export async function fillDialog(page, fields, submit) {
   await press(page, submit);
 }
 
+/** Waits until the console asks about a preview with this text, and answers with `button`. */
+export async function confirmPreview(page, text, button = "Confirm") {
+  const question = page.locator("#confirm[open]");
+  await question.getByText(text).first().waitFor();
+  await question.getByRole("button", { name: button, exact: true }).click();
+}
+
 export async function accessible(page) {
   const found = await barriers(page);
   must(found.length === 0, found.join("\n"));

@@ -4,8 +4,10 @@ import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { chromium } from "playwright-core";
 import { watchCluster } from "./cluster.js";
+import { workBesideColleague } from "./colleagues.js";
 import { workDaily } from "./daily.js";
 import { runDubbo } from "./dubbo.js";
+import { tryEveryForm } from "./every-form.js";
 import { compareOverviews, rehearse } from "./incidents.js";
 import { maintainHost } from "./maintenance.js";
 import { PASSWORD, RosterNode } from "./node.js";
@@ -204,6 +206,8 @@ const PARTS = {
   status: () => checkStatus(browser, program, pictures),
   "temporary-state": () => seeTemporaryState(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),
+  colleagues: () => withNode((node) => workBesideColleague(browser, node, pictures)),
+  "every-form": () => withNode((node) => withNode((source) => tryEveryForm(browser, node, source))),
   rotation: () => rotatePassword(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
   "sign-on": () => signOn(browser, program, pictures),
