@@ -343,6 +343,18 @@ async fn doctor_finds_an_instance_that_flaps() {
 }
 
 #[tokio::test]
+async fn problems_have_their_severity_in_chinese() {
+    let node = EmbeddedNode::start().await;
+    register(&node, "orders", "healthy=false").await;
+    let (_, shown) = page(&node, "/console/problems", &[("Accept-Language", "zh")]).await;
+    assert!(
+        shown.contains(">严重<") || shown.contains(">警告<"),
+        "{shown}"
+    );
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn lists_are_split_into_pages_and_searched() {
     let node = EmbeddedNode::start().await;
     for number in 0..51 {

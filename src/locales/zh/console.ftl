@@ -254,8 +254,8 @@ events-since = 事件记录始于
 history = 历史
 problem = 问题
 advice = 建议
-severity-critical = 已失效
-severity-warning = 可能失效
+severity-critical = 严重
+severity-warning = 警告
 no-problems = 没有发现问题
 about-problems = 所有节点已检查自身及其客户端。重新加载此页面可再次检查。
 
