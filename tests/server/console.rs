@@ -355,6 +355,18 @@ async fn problems_have_their_severity_in_chinese() {
 }
 
 #[tokio::test]
+async fn a_search_for_an_address_is_labeled_with_that_address() {
+    let node = EmbeddedNode::start().await;
+    for ip in ["127.0.1.1", "127.0.1.10"] {
+        let target = format!("/nacos/v3/client/ns/instance?serviceName=orders&ip={ip}&port=80");
+        node.ok("POST", &target).await;
+    }
+    let (_, shown) = page(&node, "/console/services?query=127.0.1.1", &[]).await;
+    assert!(shown.contains("<code>127.0.1.1:80</code>"), "{shown}");
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn lists_are_split_into_pages_and_searched() {
     let node = EmbeddedNode::start().await;
     for number in 0..51 {

@@ -12,6 +12,7 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     sync::Arc,
 };
 
@@ -252,7 +253,16 @@ impl SearchIndex {
             }
 
             if is_match {
-                page.found.push(self.build_hit(&entry, query));
+                let mut hit = self.build_hit(&entry, query);
+                // `10.0.0.10:80` sorts before `10.0.0.1:80`, the exact match for `10.0.0.1`.
+                if let Some(word) = words.first()
+                    && word.parse::<IpAddr>().is_ok()
+                    && let Some(address) =
+                        self.index.first_like(&entry.service, &format!("{word}:"))
+                {
+                    hit.matching = Some(address.to_string());
+                }
+                page.found.push(hit);
             }
             previous = Some(entry);
         }
