@@ -2,7 +2,7 @@
 //! `assets/charts.js` draws from it.
 
 use compact_str::CompactString;
-use roster_model::Millis;
+use roster_model::{Millis, ResourceKind};
 use roster_schema::{
     ClusterTrendParams, ErrorCode, ServiceName, ServiceTrendParams, TrendMark, endpoints,
 };
@@ -122,8 +122,8 @@ impl Charts {
         Ok(Some(charts))
     }
 
-    /// The graphs of the overview: instances, connections and push latency. None if the flight
-    /// recorder is off.
+    /// The graphs of the overview: connections, push latency and, if the page is about all of them,
+    /// instances. None if the flight recorder is off.
     pub(super) async fn read_for_cluster(context: &PageContext) -> Result<Option<Self>, PageError> {
         let params = ClusterTrendParams {
             within_millis: chosen_period(context).into(),
@@ -148,7 +148,12 @@ impl Charts {
                 .push((at, vec![point.max_push_millis, point.mean_push_millis]));
         }
 
-        let charts = vec![instances, connections, latency];
+        // The trend counts the whole cluster, and would contradict a tile that counts a part.
+        let principal = &context.principal;
+        let counts_all = (context.namespace() == "*" || context.namespaces.len() <= 1)
+            && !principal.has_filtered_view(ResourceKind::Services, None);
+        let mut charts = Vec::from_iter(counts_all.then_some(instances));
+        charts.extend([connections, latency]);
         let query = [("namespace", context.param("namespace"))];
         Ok(Some(Self {
             missing_nodes: Some([trend.unresponsive_nodes, trend.down_nodes].concat()),

@@ -367,6 +367,22 @@ async fn a_search_for_an_address_is_labeled_with_that_address() {
 }
 
 #[tokio::test]
+async fn the_overview_of_one_namespace_has_no_graph_of_all_instances() {
+    let node = EmbeddedNode::start().await;
+    let has_graph = async |target| {
+        let (_, shown) = page(&node, target, &[]).await;
+        shown.contains("<figcaption><strong>Instances<")
+    };
+    register(&node, "orders", "").await;
+    assert!(has_graph("/console/").await);
+
+    register(&node, "orders", "namespaceId=dev").await;
+    assert!(has_graph("/console/").await);
+    assert!(!has_graph("/console/?namespace=dev").await);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn lists_are_split_into_pages_and_searched() {
     let node = EmbeddedNode::start().await;
     for number in 0..51 {
