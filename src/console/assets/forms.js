@@ -360,7 +360,8 @@ async function download(url, name) {
     const href = URL.createObjectURL(await response.blob());
     Object.assign(document.createElement("a"), { href, download: name }).click();
     URL.revokeObjectURL(href);
-    report(toast, texts.done);
+    const warning = response.headers.get("roster-warning");
+    report(toast, warning ? `${texts.backupIncomplete} ${warning}` : texts.done, Boolean(warning));
   } catch (error) {
     reportError(toast, error);
   }

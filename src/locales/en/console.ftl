@@ -375,6 +375,7 @@ about-removal = Gray releases are removed too, and Undo does not start them agai
 
 about-backup = It contains password hashes and token signing keys.
 backup = Download a backup
+backup-incomplete = The backup was saved, but it may be missing acknowledged changes:
 add-node = Add a node
 no-leader = Read-only: no leader. Persistent data cannot be changed until the voters have elected one.
 both-ways = Both ways

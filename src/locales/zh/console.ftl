@@ -375,6 +375,7 @@ about-removal = 灰度发布也会一并删除，撤销时不会重新开始。�
 
 about-backup = 备份包含密码哈希和令牌密钥。
 backup = 下载备份
+backup-incomplete = 备份已保存，但可能缺少已确认的变更：
 add-node = 添加节点
 no-leader = 只读：没有主节点。在投票节点选出主节点之前，无法修改持久数据。
 both-ways = 双向连通

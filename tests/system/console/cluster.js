@@ -70,6 +70,15 @@ export async function watchCluster(browser, program, pictures) {
         await inspect(page, join(pictures, `cluster-killed-${size}.png`));
       }
     });
+    await step("is warned of a backup without a quorum, and only then", async () => {
+      const download = () => page.getByRole("link", { name: "Download a backup" }).click();
+      await download();
+      await page.locator("#toast").getByText("Done").waitFor();
+      nodes[1].stop();
+      await page.getByText("Read-only: no quorum").waitFor({ timeout: 60_000 });
+      await download();
+      await page.locator("#toast.bad").getByText("may be missing acknowledged changes").waitFor({ timeout: 60_000 });
+    });
   } finally {
     nodes.forEach((node) => node.stop());
   }
