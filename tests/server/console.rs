@@ -383,6 +383,17 @@ async fn the_overview_of_one_namespace_has_no_graph_of_all_instances() {
 }
 
 #[tokio::test]
+async fn pages_about_changing_things_update_themselves() {
+    let node = EmbeddedNode::start().await;
+    publish(&node, "port:+80").await;
+    for name in ["configs", "config?dataId=a.yaml", "ai", "disabled"] {
+        let (_, shown) = page(&node, &format!("/console/{name}"), &[]).await;
+        assert!(shown.contains(" data-every="), "{name}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn lists_are_split_into_pages_and_searched() {
     let node = EmbeddedNode::start().await;
     for number in 0..51 {

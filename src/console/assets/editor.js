@@ -110,5 +110,9 @@ function start(cm) {
   document.querySelector("[data-find]").addEventListener("click", () => cm.openSearchPanel(view));
 }
 
+const shownRevision = () => document.querySelector("[data-shown-revision]")?.dataset.shownRevision;
+const firstRevision = shownRevision();
+document.addEventListener("refreshed", () => document.querySelector("#outdated")?.toggleAttribute("hidden", shownRevision() === firstRevision));
+
 // The page is usable before the library has arrived.
 if (box) import(box.dataset.library).then(start);

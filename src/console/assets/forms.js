@@ -198,7 +198,8 @@ async function submit(form) {
     // The visitor may choose to stay with a draft.
     form.closest("dialog")?.close();
     report(toast, texts.done);
-    return location.assign(form.dataset.then || location.href);
+    // Assigning the same URL would only scroll if it has a fragment.
+    return form.dataset.then ? location.assign(form.dataset.then) : location.reload();
   }
   const dialog = form.closest("dialog");
   dialog?.close();

@@ -7,7 +7,7 @@ const main = document.querySelector("main");
 const language = document.documentElement.lang;
 const texts = document.body.dataset;
 const stale = document.querySelector("#stale");
-/** Whether the page updates by itself. Others, such as the editor, must keep what the visitor has opened. */
+/** Whether the page updates by itself. Others, such as a confirmation, must keep what the visitor has opened. */
 const isLive = Boolean(main.dataset.watch || main.dataset.every);
 let isLoggedOut = false;
 
@@ -135,7 +135,10 @@ async function load() {
   const begin = Date.now();
   try {
     const response = await fetch(location.href, { signal: AbortSignal.timeout(LOAD_TIMEOUT) });
-    if (!response.ok && response.status !== 404) throw new Error(`status ${response.status}`);
+    // Neither an error page nor the login form may replace the editor, which may have a draft.
+    const mayLeave = !main.querySelector("#config");
+    if (!response.ok && !(response.status === 404 && mayLeave)) throw new Error(`status ${response.status}`);
+    if (response.redirected && !mayLeave) return markStale(texts.loggedOut);
     const page = new DOMParser().parseFromString(await response.text(), "text/html");
     if (response.redirected || page.body.matches(".login")) return location.reload();
     localize(page);
@@ -253,4 +256,4 @@ if (main.dataset.watch) {
   document.addEventListener("visibilitychange", follow);
   follow();
 }
-if (main.dataset.every) setInterval(() => document.hidden || refresh(), main.dataset.every * PAUSE);
+if (main.dataset.every) setInterval(() => document.hidden || isLoggedOut || refresh(), main.dataset.every * PAUSE);

@@ -291,6 +291,7 @@ go = Go
 edit = Edit
 config-not-created = This configuration does not exist yet.
 config-removed = This configuration was removed. Its versions can be restored.
+content-outdated = This configuration has changed since you opened it. Reload the page to see the current content, or go on editing: the review shows both changes.
 version-diff = Changes
 version = Version
 format-by-extension = by extension

@@ -291,6 +291,7 @@ go = 跳转
 edit = 编辑
 config-not-created = 此配置尚不存在。
 config-removed = 此配置已被删除，可以恢复其历史版本。
+content-outdated = 打开页面后此配置已被修改。重新加载可查看当前内容；也可以继续编辑，发布前的审阅会显示双方的修改。
 version-diff = 变化
 version = 版本
 format-by-extension = 按扩展名

@@ -1,5 +1,6 @@
 // Ann works in the console, and Bob changes the same things through the API. `every-form.js` tries the same for each form, in less detail.
 
+import { NacosClient } from "./client.js";
 import { Session } from "./daily.js";
 import { PASSWORD } from "./node.js";
 import { confirmPreview, fillDialog, logInAs, must, openPage, press, step } from "./steps.js";
@@ -162,7 +163,40 @@ async function chooseNamespace(session) {
   must((await namespace.inputValue()) === "public", "it is not the namespace of the page");
 }
 
+async function watchConfig(session) {
+  const { page, node, editor } = session;
+  await session.open("configs", { name: "watched" });
+  await session.publish("watched.yaml", settings("old", 1));
+  await page.getByRole("link", { name: "watched.yaml" }).click();
+  await session.type(settings("old", 2));
+  const outdated = page.getByText("has changed since you opened it");
+
+  await (await NacosClient.connect(node, "watcher")).listen("public", "watched.yaml");
+  await page.getByRole("region", { name: "Listeners" }).getByText("watcher").waitFor();
+  must(!(await outdated.isVisible()), "nothing has changed yet");
+  await session.publish("watched.yaml", settings("bob", 1));
+  await outdated.waitFor();
+  await page.keyboard.type("more: 3");
+  await session.picture("config-outdated");
+
+  await Promise.all([page.waitForResponse((response) => response.url().includes("/console/login")), page.context().clearCookies()]);
+  await page.locator("#stale").getByText("Your session has expired").waitFor();
+  must((await editor.innerText()).replace(/\s+/g, " ") === "host: old pool: 2 more: 3", "the draft or its focus is gone");
+}
+
+async function revertBelowFragment(session) {
+  const { page, node, editor } = session;
+  for (const host of ["first", "second"]) await session.publish("reverted.yaml", settings(host, 1));
+  await page.goto(`${node.url}/console/config?dataId=reverted.yaml#versions`);
+  await page.getByRole("button", { name: "Revert request" }).first().click();
+  await session.dialog.waitFor();
+  await session.pressAndLoad("Revert");
+  await editor.getByText("first").waitFor();
+}
+
 const TASKS = {
+  "sees new configs, listeners and versions, and keeps her draft": watchConfig,
+  "sees the result of a revert on a page with a fragment": revertBelowFragment,
   "Back returns to a draft, which keeps a colleague's change": returnToDraft,
   "two changes of a description conflict": describeTogether,
   "edits and widens a running gray release": widenGrayRelease,
