@@ -22,7 +22,7 @@ use compact_str::CompactString;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use roster_engine::membership::Cluster;
-use roster_model::{AuditedRequest, Language, Millis, account_label, phrase};
+use roster_model::{AuditedRequest, Language, Millis, account_label, matches_pattern, phrase};
 use roster_platform::{durable::retry_open, files::FileCursor};
 use roster_runtime::{
     AUDIT_TARGET, Clock, ReadLimit,
@@ -290,14 +290,15 @@ fn describe_value(language: Language, value: Option<&Value>) -> String {
     }
 }
 
-/// Which entries to read. Texts that are empty match everything.
+/// Which entries to read. Texts that are empty match everything. Only the namespace is
+/// case-sensitive.
 #[derive(Clone, Debug, Default)]
 pub struct AuditFilter {
     /// A part of the target.
     pub target: CompactString,
-    /// The user.
+    /// The user. `*` stands for any text.
     pub user: CompactString,
-    /// The name of the operation.
+    /// The name of the operation. `*` stands for any text.
     pub operation: CompactString,
     /// The id of the namespace.
     pub namespace: CompactString,
@@ -343,14 +344,21 @@ impl AuditFilter {
         }
 
         self.end_at.is_none_or(|end| entry.at <= end)
-            && entry.target.contains(self.target.as_str())
+            && (self.target.is_empty()
+                || entry
+                    .target
+                    .to_lowercase()
+                    .contains(self.target.to_lowercase().as_str()))
             && self.matches_kind(entry)
     }
 
     /// Whether an entry has the user, the operation and the namespace that the filter asks for.
     pub fn matches_kind(&self, entry: &AuditEntry) -> bool {
-        (self.user.is_empty() || entry.user.as_ref() == Some(&self.user))
-            && (self.operation.is_empty() || entry.operation == self.operation)
+        let has_name = |pattern: &str, name: &str| {
+            pattern.is_empty() || matches_pattern(&pattern.to_lowercase(), &name.to_lowercase())
+        };
+        has_name(&self.user, entry.user.as_deref().unwrap_or_default())
+            && has_name(&self.operation, &entry.operation)
             && (self.namespace.is_empty() || entry.namespace.as_ref() == Some(&self.namespace))
     }
 }

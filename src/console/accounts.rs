@@ -20,6 +20,8 @@ const ROTATION_CLIENTS: usize = 20;
 #[template(path = "users.html")]
 struct UsersPage<'a> {
     frame: Frame<'a>,
+    /// The part of a name that the visitor searches for.
+    query: &'a str,
     accounts: &'a AccountList,
     external: &'a IdentityList,
     old_passwords: &'a RotationList,
@@ -42,9 +44,9 @@ impl UsersPage<'_> {
     }
 }
 
-/// `GET /console/users?page=`: one page of the users, the roles and the permissions.
+/// `GET /console/users?query=&page=`: one page of the matching users, roles and permissions.
 pub(super) async fn show(context: &PageContext) -> PageResult {
-    let mut accounts = context.ask(endpoints::LIST_ACCOUNTS, &NoInput).await?;
+    let accounts = context.ask(endpoints::LIST_ACCOUNTS, &NoInput).await?;
     let mut external = if accounts.external_roles.is_empty() {
         IdentityList::default()
     } else {
@@ -52,11 +54,22 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     };
     let old_passwords = context.ask(endpoints::LIST_ROTATIONS, &NoInput).await?;
 
+    let query = context.param("query");
+    let words = query.to_lowercase();
+    let is_match = |name: &str| name.to_lowercase().contains(&words);
+    let mut users = accounts.users.clone();
+    users.retain(|user| is_match(user));
+    let mut permissions = accounts.permissions.clone();
+    permissions.retain(|entry| is_match(&entry.role) || is_match(&entry.resource));
+    external
+        .identities
+        .retain(|entry| is_match(&entry.identity) || is_match(&entry.display_name));
+
     let order = context.sort_order();
     match order.column.as_str() {
-        "user" => order.sort(&mut accounts.users, Clone::clone),
-        "permission" => order.sort(&mut accounts.permissions, |row| row.role.clone()),
-        "resource" => order.sort(&mut accounts.permissions, |row| row.resource.clone()),
+        "user" => order.sort(&mut users, Clone::clone),
+        "permission" => order.sort(&mut permissions, |row| row.role.clone()),
+        "resource" => order.sort(&mut permissions, |row| row.resource.clone()),
         "identity" => order.sort(&mut external.identities, |row| {
             (row.display_name.clone(), row.identity.clone())
         }),
@@ -64,32 +77,33 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         _ => {}
     }
     let mut roles = Vec::from_iter(accounts.role_names());
+    roles.retain(|role| is_match(role));
     if order.column == "role" {
         order.sort(&mut roles, |role| *role);
     }
 
-    let longest = accounts
-        .users
+    let longest = users
         .len()
         .max(roles.len())
         .max(external.identities.len())
-        .max(accounts.permissions.len());
+        .max(permissions.len());
     let pager = Pager::new(
         "/console/users",
-        &[("sort", context.param("sort"))],
+        &[("query", query), ("sort", context.param("sort"))],
         context.page_number(),
         longest,
     );
 
     let page = UsersPage {
         frame: context.frame(Section::Users, context.t("users")),
+        query,
         accounts: &accounts,
         external: &external,
         old_passwords: &old_passwords,
         identities: pager.part_of(&external.identities),
-        users: pager.part_of(&accounts.users),
+        users: pager.part_of(&users),
         roles: pager.part_of(&roles),
-        permissions: pager.part_of(&accounts.permissions),
+        permissions: pager.part_of(&permissions),
         pager,
     };
     Ok(page.render()?)

@@ -32,7 +32,7 @@ struct ConfigsPage<'a> {
 }
 
 /// The pattern for all texts that contain `part`. An empty part needs no pattern.
-fn containing(part: &str) -> QueryText {
+pub(super) fn containing(part: &str) -> QueryText {
     if part.is_empty() {
         return QueryText::default();
     }

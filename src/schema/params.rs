@@ -279,8 +279,9 @@ queries! {
     /// Filters the audit trail.
     struct AuditParams {
         target: QueryText = param("target", "orders", "A part of what was changed.");
-        user: QueryText = param("user", "bob", "Name of a user.");
-        operation: QueryText = param("operation", "updateService", "Name of an operation.");
+        user: QueryText = param("user", "bob", "Name of a user. `*` is a wildcard.");
+        operation: QueryText =
+            param("operation", "updateService", "Name of an operation. `*` is a wildcard.");
         namespace: QueryText = param("namespace", "public", "Id of a namespace. Default: all.");
         within_millis: QueryNumber<Millis> = WITHIN;
         start_at: QueryNumber<Millis> =

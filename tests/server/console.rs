@@ -394,6 +394,50 @@ async fn pages_about_changing_things_update_themselves() {
 }
 
 #[tokio::test]
+async fn the_pages_of_the_audit_trail_have_each_entry_once() {
+    const CONFIGS: usize = 250;
+    let node = EmbeddedNode::start().await;
+    let configs =
+        (0..CONFIGS).map(|number| json!({"dataId": format!("Paged-{number}"), "content": "a"}));
+    for part in Vec::from_iter(configs).chunks(50) {
+        let apply = json!({"publish": part}).to_string();
+        node.ok_with("POST", "/roster/v1/configs/apply", &apply)
+            .await;
+    }
+
+    // The filters ignore case, and need only a part of a name.
+    let mut next = Some("/console/audit?target=paged-&operation=APPLY".to_owned());
+    let mut pages = Vec::new();
+    while let Some(target) = next {
+        let (_, shown) = page(&node, &target, &[]).await;
+        next = shown.split_once("\" rel=\"next\"").map(|(before, _)| {
+            let (_, href) = before.rsplit_once('"').expect("a link");
+            href.replace("&#38;", "&")
+        });
+        pages.push(shown);
+    }
+    assert!(pages.len() > 1);
+    let shown = pages.concat();
+    for number in 0..CONFIGS {
+        let cell = format!("config/Paged-{number}</td>");
+        assert_eq!(shown.matches(&cell).count(), 1, "{cell}");
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn users_are_found_by_a_part_of_their_name_in_any_case() {
+    let node = EmbeddedNode::start().await;
+    for name in ["Annabel", "bob"] {
+        let user = json!({"user": name, "password": "a long password"}).to_string();
+        node.ok_with("POST", "/roster/v1/access/users", &user).await;
+    }
+    let (_, shown) = page(&node, "/console/users?query=anna", &[]).await;
+    assert!(shown.contains(">Annabel</th>") && !shown.contains(">bob</th>"));
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn lists_are_split_into_pages_and_searched() {
     let node = EmbeddedNode::start().await;
     for number in 0..51 {

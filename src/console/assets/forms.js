@@ -427,11 +427,11 @@ function synchronize() {
 
 // A box "Select all" that has a name stands for the rows of all pages.
 document.addEventListener("formdata", ({ formData }) => formData.has("all") && formData.delete("ids"), true);
-// A visitor enters a time in the local time zone, and the URL has it in milliseconds since 1970.
+// A visitor enters a time in the local time zone, and the URL has it in milliseconds since 1970. A period includes its last second.
 for (const input of document.querySelectorAll("input[data-millis]")) {
   const at = new Date(Number(input.dataset.millis));
-  if (at > 0) input.valueAsNumber = (Math.floor(at / 60_000) - at.getTimezoneOffset()) * 60_000;
-  input.form.addEventListener("formdata", ({ formData }) => formData.set(input.name, input.value && new Date(input.value).getTime()));
+  if (at > 0) input.valueAsNumber = Math.floor(at / 1000) * 1000 - at.getTimezoneOffset() * 60_000;
+  input.form.addEventListener("formdata", ({ formData }) => formData.set(input.name, input.value && new Date(input.value).getTime() + (input.name === "endAt" ? 999 : 0)));
 }
 document.addEventListener("input", ({ target }) => target.form && edited(target.form));
 document.addEventListener("change", ({ target }) => (target.matches("[data-submit]") ? target.form.submit() : synchronize()));

@@ -503,6 +503,7 @@ create = Create
 optional-id = ID (random if empty)
 grant = Give a team access to a namespace
 no-users = There are no users
+search-accounts = Find by name
 about-first-admin = Create the admin first. Credentials are required once the nodes have the setting auth = on.
 first-admin = Create the admin nacos
 new-user = New user

@@ -503,6 +503,7 @@ create = 创建
 optional-id = 标识（留空则随机生成）
 grant = 允许团队使用命名空间
 no-users = 还没有用户
+search-accounts = 按名称查找
 about-first-admin = 请先创建管理员。节点设置 auth = on 之后才需要登录。
 first-admin = 创建管理员 nacos
 new-user = 新建用户

@@ -33,6 +33,9 @@ export async function filterAuditTrail(browser, node) {
   await accessible(page);
   must((await search({ From: localTime(at + MINUTE), Until: "" })).length === 0, "a later period has the change");
   must((await search({ From: "", Until: localTime(at - MINUTE) })).length === 0, "an earlier period has the change");
+  const second = (millis) => new Date(millis + ZONE.offset).toISOString().slice(0, 19).replace(/:00$/, "");
+  must((await search({ From: second(at), Until: second(at) })).length === 1, "its second lacks the change");
+  must((await search({ From: second(at + 1000), Until: "" })).length === 0, "the next second has the change");
   await page.context().close();
 }
 

@@ -204,9 +204,12 @@ async function nothingHidden(page, node) {
 
   await Promise.all(range(40).map((number) => publish(node, `more-${number}.txt`, "x", { namespace: "staging" })));
   await page.goto(`${node.url}/console/audit`);
-  await page.getByText("Only the newest 200 changes are listed.").waitFor();
+  await page.getByRole("link", { name: "Next" }).waitFor();
   const { height } = await page.locator("tbody tr").first().boundingBox();
   must(height < 90, `the row of a new config is ${height} pixels high`);
+  await page.getByRole("link", { name: "Next" }).click();
+  await page.getByRole("link", { name: "First page" }).waitFor();
+  await page.locator("tbody tr").first().waitFor();
 }
 
 /** `lookAtAll` takes a picture of each page. It gets those URLs that differ from the usual ones. */
@@ -250,5 +253,5 @@ export async function runDubbo(browser, node, pictures, lookAtAll) {
     config: "/console/config?dataId=cart.yaml",
   });
   await step("the incident offers the rollback", () => rollBack(page, node, pictures));
-  await step("a diff shows its last line, and the audit trail says that it is cut", () => nothingHidden(page, node));
+  await step("a diff shows its last line, and the audit trail leads to its older entries", () => nothingHidden(page, node));
 }
