@@ -29,6 +29,29 @@ struct ConfigsPage<'a> {
     may_clone: bool,
     rows: &'a [ConfigVersion],
     pager: Pager,
+    import: Option<FinishedImport>,
+}
+
+/// The import that has led to this page.
+struct FinishedImport {
+    /// The number of configs that it has written.
+    count: usize,
+    /// The dialog that reverts it.
+    revert_url: String,
+}
+
+impl FinishedImport {
+    /// Reads the members of the import's response that the browser has added to the URL.
+    fn read(context: &PageContext) -> Option<Self> {
+        let query = [
+            ("namespace", context.namespace()),
+            ("requestId", context.param("requestId")),
+        ];
+        Some(Self {
+            count: context.param("imported").parse().ok()?,
+            revert_url: links::url("/console/configs/revert", query),
+        })
+    }
 }
 
 /// The pattern for all texts that contain `part`. An empty part needs no pattern.
@@ -131,6 +154,7 @@ pub(super) async fn list(context: &PageContext) -> PageResult {
         total,
         rows: pager.part_of(&configs),
         pager,
+        import: FinishedImport::read(context),
         frame,
     };
     Ok(page.render()?)

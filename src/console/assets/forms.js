@@ -6,7 +6,9 @@
 //   data-without-plan The request has no plan. Only for those that replace no stored value, such as a change of the members.
 //   data-review       The console first shows what the change would do, in a dialog that has the real request.
 //   data-extends      The id of another form whose fields are sent too. With data-complete, also those with data-if-changed.
-//   data-then         The page to open afterwards. Without it, this page is refreshed.
+//   data-then         The page to open afterwards. If it is empty: that of the button that opened the review, or this one.
+//                     Without it, this page is refreshed.
+//   data-then-with    The members of the response that are added to the query of that page.
 //   data-download     On a button: the response of its `formaction` is saved as a file with this name.
 //
 // Each request is planned first, and is tied to that plan. The visitor must confirm a plan that has warnings, or that replaces a value
@@ -199,7 +201,11 @@ async function submit(form) {
     form.closest("dialog")?.close();
     report(toast, texts.done);
     // Assigning the same URL would only scroll if it has a fragment.
-    return form.dataset.then ? location.assign(form.dataset.then) : location.reload();
+    const then = form.dataset.then || (review.contains(form) && review.source.dataset.then);
+    if (!then) return location.reload();
+    const next = new URL(then, location.href);
+    for (const name of form.dataset.thenWith?.split(" ") ?? []) next.searchParams.set(name, answer[name]);
+    return location.assign(next);
   }
   const dialog = form.closest("dialog");
   dialog?.close();

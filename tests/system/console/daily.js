@@ -280,6 +280,11 @@ async function changeSeveralConfigs(session) {
   must((await names()) !== all, "a preview changes nothing");
   await session.pressAndLoad("Import");
   must((await names()) === all && (await session.content("orders.yaml")) === "changed: true", "only the missing config is imported");
+  await page.getByText("Imported configurations: 1").waitFor();
+  await press(page, "Revert the import");
+  await dialog.getByText("Will be removed").waitFor();
+  await session.pressAndLoad("Revert");
+  must((await names()) !== all && (await page.getByText("Imported configurations").count()) === 0, "the import is reverted");
 }
 
 async function registerInstance(session) {
