@@ -52,10 +52,13 @@ async function valueOf(field, isComplete) {
   if (field.value === "" && (literal ?? optional) !== undefined) return undefined;
   if (ifChanged !== undefined && !isComplete && !isChanged(field)) return undefined;
   if (literal !== undefined) return field.value === "true" || (field.value !== "false" && Number(field.value));
-  if (list !== undefined) return field.value.split(",").map((entry) => entry.trim()).filter(Boolean);
+  if (list !== undefined) return field.value.split(/[,，]/).map((entry) => entry.trim()).filter(Boolean);
   if (pairs !== undefined) return Object.fromEntries(field.value.split("|").map((pair) => pair.split(/:(.*)/, 2).map((part) => part.trim())));
   // Browsers turn all line breaks into LF, which would change each line of a config with CRLF.
-  return field.closest("[data-crlf]") ? field.value.replaceAll("\n", "\r\n") : prefix + field.value;
+  if (field.closest("[data-crlf]")) return field.value.replaceAll("\n", "\r\n");
+  // Pasted text often comes with a space. Passwords and contents are sent as they are.
+  const isTyped = field.type === "text" && !field.readOnly && isChanged(field);
+  return prefix + (isTyped ? field.value.trim() : field.value);
 }
 
 /** The parameters that a form sends. */

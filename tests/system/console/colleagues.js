@@ -50,7 +50,7 @@ async function widenGrayRelease(session) {
   await page.getByRole("link", { name: "Edit beta" }).click();
   await editor.getByText("gray").waitFor();
   await session.type(settings("gray", 2));
-  await page.getByLabel("IP addresses, comma-separated").fill("10.0.0.1, 10.0.0.2");
+  await page.getByLabel("IP addresses, comma-separated").fill("10.0.0.1， 10.0.0.2");
   await session.picture("gray-editor");
   await session.publish(dataId, settings("bob", 1), { grayIps: ["10.0.0.1"] });
   await session.review();
@@ -149,7 +149,7 @@ async function chooseNamespace(session) {
   await node.ask("POST", "/roster/v1/namespaces", { id: "dev", name: "Development" });
   await session.open("services", { namespace: "*", query: "ledger" });
   await press(page, "Register a persistent instance");
-  await fillDialog(page, { Service: "ledger", "IP address or host": "127.0.0.7", Port: "5432" }, "Register");
+  await fillDialog(page, { Service: " ledger", "IP address or host": "127.0.0.7 ", Port: "5432" }, "Register");
   await dialog.locator("select:focus:invalid").waitFor();
   await namespace.selectOption({ label: "Development" });
   await press(page, "Register");
