@@ -70,6 +70,9 @@ struct UndoTracker {
     drain_superseded: bool,
     /// Whether a newer registration has inherited the overrides, so that they outlived an end.
     is_inherited: bool,
+    /// Whether the instance is registered now, and all events so far are newer than its
+    /// registration. An end is then that of an earlier connection, as after a restart of the nodes.
+    is_current: bool,
 }
 
 impl UndoTracker {
@@ -107,14 +110,19 @@ impl UndoTracker {
     fn note_ended_overrides(&mut self, kind: &str) {
         match kind {
             "inherited" => self.is_inherited = true,
-            "registered" | "undrained" => self.drain_superseded = true,
-            "ended" => {
+            // An inheritance says nothing about the ends before the override.
+            "set" => self.is_inherited = false,
+            "undrained" => self.drain_superseded = true,
+            "registered" => {
+                self.drain_superseded = true;
+                self.is_current = false;
+            }
+            "ended" if !self.is_current => {
                 self.drain_superseded = true;
                 if !self.is_inherited {
                     self.weight_superseded = true;
                     self.enabled_superseded = true;
                 }
-                self.is_inherited = false;
             }
             _ => {}
         }
@@ -130,22 +138,25 @@ fn event_service(event: &RecordedEvent) -> Option<ServiceName> {
     })
 }
 
-/// The values that the `undo` of an event replaces, if its instance is among `instances`.
-fn seen_before_undo(
+/// The instance of an event, if it is among `instances`.
+fn instance_of<'a>(
     event: &RecordedEvent,
-    undo: &ReplacedValues,
-    instances: &[RegisteredInstance],
-) -> Option<String> {
+    instances: &'a [RegisteredInstance],
+) -> Option<&'a RegisteredInstance> {
     let service = event_service(event)?;
-    let instance = instances.iter().find(|instance| {
+    instances.iter().find(|instance| {
         (Some(&instance.ip), Some(instance.port)) == (event.ip.as_ref(), event.port)
             && service_of(instance) == service
-    })?;
-    Some(seen(&json!({
+    })
+}
+
+/// The values of an instance that an `undo` replaces.
+fn seen_before_undo(instance: &RegisteredInstance, undo: &ReplacedValues) -> String {
+    seen(&json!({
         "weight": instance.weight,
         "enabled": instance.enabled,
         "drained": undo.drained.map(|_| true),
-    })))
+    }))
 }
 
 fn service_of(instance: &RegisteredInstance) -> ServiceName {
@@ -201,13 +212,17 @@ impl EventTable {
             let service = event_service(&event);
             let undo = service.as_ref().and_then(|service| {
                 let instance = (service.clone(), event.ip.clone(), event.port);
-                let tracker = trackers.entry(instance).or_default();
+                let tracker = trackers.entry(instance).or_insert_with(|| UndoTracker {
+                    is_current: instance_of(&event, &history.instances).is_some(),
+                    ..UndoTracker::default()
+                });
                 let restorable = tracker.step_back(&event)?;
                 context.may_change(service).then_some(restorable)
             });
-            let seen = undo
-                .as_ref()
-                .and_then(|undo| seen_before_undo(&event, undo, &history.instances));
+            let seen = undo.as_ref().and_then(|undo| {
+                let instance = instance_of(&event, &history.instances)?;
+                Some(seen_before_undo(instance, undo))
+            });
             rows.push(EventRow {
                 seen,
                 event,

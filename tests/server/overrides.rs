@@ -1,6 +1,8 @@
 //! What operators set on an instance: which values, and for how long.
 
-use crate::support::{EmbeddedNode, Node};
+use serde_json::json;
+
+use crate::support::{EmbeddedNode, Node, Session, auth::post_json, eventually, instance};
 
 async fn write(node: &Node, method: &str, more: &str) {
     node.instance(method, "orders", 80, &format!("&{more}"))
@@ -47,4 +49,40 @@ async fn an_override_has_only_what_was_set_and_is_explained_as_inherited() {
         "{answer}"
     );
     node.stop().await;
+}
+
+#[tokio::test]
+async fn a_state_is_blamed_on_the_change_that_began_it_and_can_be_undone_after_a_reconnect() {
+    for (name, value, blame) in [
+        ("enabled", json!(false), "disabled it."),
+        ("weight", json!(0), "changed the weight from 1 to 0."),
+    ] {
+        let node = EmbeddedNode::start().await;
+        let explain = async || node.get("/roster/v1/explain?service=orders").await;
+        let first = Session::connect(&node).await;
+        first.client.register("orders", instance(80)).await;
+        for (name, value) in [(name, value), ("metadata", json!({"owner": "Bob"}))] {
+            let change =
+                json!({"service": "orders", "ip": instance(80)["ip"], "port": 80, name: value});
+            let path = "/roster/v1/instances/override";
+            assert_eq!(post_json(&node, path, "", &change).await, 200);
+        }
+        let answer = explain().await["answer"].to_string();
+        assert!(answer.contains(blame), "{answer}");
+
+        // As after a restart of the nodes, the old connection ends after the new one has begun.
+        let second = Session::connect(&node).await;
+        second.client.register("orders", instance(80)).await;
+        drop(first);
+        eventually("the old registration ends", async || {
+            explain().await["events"].to_string().contains(r#""ended""#)
+        })
+        .await;
+
+        let answer = explain().await["answer"].to_string();
+        assert!(answer.contains(blame), "{answer}");
+        let page = node.ok("GET", "/console/service?service=orders").await;
+        assert!(page.contains("/instances/override"), "{name} has no Undo");
+        node.stop().await;
+    }
 }

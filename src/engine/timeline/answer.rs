@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use compact_str::CompactString;
 use roster_model::{
-    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, EventKind, HostPort, Language, Maintenance,
-    Millis, ServiceKey, phrase,
+    DEFAULT_CLUSTER, DEFAULT_GROUP, DEFAULT_NAMESPACE, EventKind, HostPort, InstanceDiff, Language,
+    Maintenance, Millis, ServiceKey, phrase,
 };
 
 use crate::timeline::{
@@ -255,11 +255,17 @@ fn describe_state(timeline: &Timeline, place: &InstanceKey, shown: &InstanceStat
     let Some(explanation) = explanation else {
         return phrase!(language, "state", state);
     };
+
+    // An inherited override names nobody, so the change that made it comes first.
+    let origin = match explanation.kind {
+        EventKind::Inherited(_) => condition.last_override(timeline, place),
+        _ => None,
+    };
     let at = time(explanation.clock());
-    language.join(&[
-        phrase!(language, "state-since", state, at),
-        timeline.describe(explanation),
-    ])
+    let mut sentences = vec![phrase!(language, "state-since", state, at)];
+    sentences.extend(origin.map(|event| timeline.describe(event)));
+    sentences.push(timeline.describe(explanation));
+    language.join(&sentences)
 }
 
 /// What matters most about a registered instance.
@@ -291,9 +297,28 @@ impl InstanceCondition {
     fn last_cause<'a>(
         self,
         timeline: &'a Timeline,
-        (service, address): &InstanceKey,
+        place: &InstanceKey,
     ) -> Option<&'a TimelineEvent> {
-        timeline.moments.iter().rfind(|moment| {
+        self.causes(timeline, place).next()
+    }
+
+    /// Like [`Self::last_cause`], among the overrides that somebody has set.
+    fn last_override<'a>(
+        self,
+        timeline: &'a Timeline,
+        place: &InstanceKey,
+    ) -> Option<&'a TimelineEvent> {
+        self.causes(timeline, place)
+            .find(|moment| matches!(moment.kind, EventKind::Set { .. }))
+    }
+
+    /// The events that can have brought an instance into this condition, the newest first.
+    fn causes<'a>(
+        self,
+        timeline: &'a Timeline,
+        (service, address): &InstanceKey,
+    ) -> impl Iterator<Item = &'a TimelineEvent> {
+        timeline.moments.iter().rev().filter(move |moment| {
             moment.address.as_ref() == Some(address)
                 && moment.service.as_ref() == Some(service)
                 && self.is_explained_by(&moment.kind)
@@ -302,9 +327,14 @@ impl InstanceCondition {
 
     /// Whether an event can have brought an instance into this condition.
     fn is_explained_by(self, event: &EventKind) -> bool {
+        // An override repeats all earlier values. If it has changed something, only that counts.
+        let has_effect = |changes: &InstanceDiff| *changes != InstanceDiff::default();
         match self {
             Self::Disabled => match event {
                 EventKind::Drained { at: Some(_), .. } => true,
+                EventKind::Set { changes, .. } if has_effect(changes) => {
+                    changes.enabled == Some(false)
+                }
                 EventKind::Set {
                     value: Some(value), ..
                 }
@@ -318,6 +348,7 @@ impl InstanceCondition {
             },
             Self::Leased => matches!(event, EventKind::Held { .. }),
             Self::WithoutWeight => match event {
+                EventKind::Set { changes, .. } if has_effect(changes) => changes.weight.is_some(),
                 EventKind::Set {
                     value: Some(value), ..
                 }
