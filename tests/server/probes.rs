@@ -13,7 +13,7 @@ use tokio::{
     net::{TcpListener, TcpSocket},
 };
 
-use crate::support::{DEADLINE, EmbeddedNode, HttpRequest, Node};
+use crate::support::{DEADLINE, EmbeddedNode, HttpRequest, Node, eventually, until};
 
 /// A socket with a port of its own. Until it listens, Linux refuses connections, and macOS ignores
 /// them.
@@ -458,5 +458,36 @@ async fn an_instance_is_shown_as_not_checked_once_its_check_is_off() {
     let check = json!({"service": "ledger", "checker": {"type": "none"}});
     post(&node, "check", check).await;
     assert_shown_as(&node, Probing::NotChecked).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_loss_is_blamed_on_the_failed_check_also_after_the_instance_is_removed() {
+    let node = EmbeddedNode::start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let port = listener.local_addr().expect("bound").port();
+    prepare(&node, "db", json!({"type": "tcp"})).await;
+    register(&node, "db", port).await;
+    until_healthy(&node, "db", port).await;
+    drop(listener);
+
+    let cause = async || {
+        let losses = node.get("/roster/v1/losses").await;
+        losses["incidents"][0]["causeMessage"]
+            .as_str()
+            .map(str::to_owned)
+    };
+    let failure = until("the loss has a cause", DEADLINE, &cause).await;
+    assert!(failure.contains("failed the health check"), "{failure}");
+
+    let instance = format!("service=db&ip=127.0.0.1&port={port}&ephemeral=false");
+    node.ok("DELETE", &format!("/roster/v1/instances?{instance}"))
+        .await;
+    eventually("the instance is missing", async || {
+        let page = node.get("/roster/v1/services/instances?service=db").await;
+        page["lost"][0]["message"] == *failure
+    })
+    .await;
+    assert_eq!(cause().await, Some(failure));
     node.stop().await;
 }

@@ -94,7 +94,9 @@ impl Timeline {
                 let changes = describe_diff(language, changes);
                 phrase!(language, "registration-updated", changes)
             }
-            EventKind::Health { healthy, cause, .. } => describe_health(language, *healthy, cause),
+            EventKind::Health { .. } | EventKind::Checked { .. } => self
+                .describe_health_change(&moment.kind)
+                .unwrap_or_default(),
             // The end of the successor has its own event, which describes the cause.
             EventKind::Ended { cause, .. }
                 if cause.is_of_predecessor() && *cause.original() != Cause::Replaced =>
@@ -108,19 +110,6 @@ impl Timeline {
             EventKind::Held { lease, cause, .. } => self.describe_hold(*lease, cause),
             EventKind::StandbyAdded(site) => phrase!(language, "standby-site-added", site),
             EventKind::Failover(site) => describe_failover(language, site.as_deref()),
-            EventKind::Checked {
-                healthy,
-                reason,
-                by,
-                ..
-            } => {
-                let by = self.name(*by);
-                if *healthy {
-                    phrase!(language, "health-check-passed", by, reason)
-                } else {
-                    phrase!(language, "health-check-failed", by, reason)
-                }
-            }
 
             EventKind::Set { .. }
             | EventKind::Inherited(_)
@@ -142,6 +131,30 @@ impl Timeline {
             EventKind::Started => phrase!(language, "node-started", seen),
             EventKind::Stopping => phrase!(language, "node-stopping", seen),
             EventKind::Lost(count) => phrase!(language, "events-dropped", seen, count),
+        }
+    }
+
+    /// Says why an instance became healthy or unhealthy. `None` for other events.
+    pub fn describe_health_change(&self, kind: &EventKind) -> Option<String> {
+        let language = self.language;
+        match kind {
+            EventKind::Health { healthy, cause, .. } => {
+                Some(describe_health(language, *healthy, cause))
+            }
+            EventKind::Checked {
+                healthy,
+                reason,
+                by,
+                ..
+            } => {
+                let by = self.name(*by);
+                Some(if *healthy {
+                    phrase!(language, "health-check-passed", by, reason)
+                } else {
+                    phrase!(language, "health-check-failed", by, reason)
+                })
+            }
+            _ => None,
         }
     }
 

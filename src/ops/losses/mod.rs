@@ -480,8 +480,9 @@ impl<'a> Losses<'a> {
         let names = self.node_names(language);
         let mut explained = Vec::new();
         for departure in lost {
-            if let Some(cause) = &departure.cause {
-                let why = names.describe_end(cause);
+            if departure.cause.is_some()
+                && let Some(why) = departure.describe(&names)
+            {
                 explained.push((departure, why));
             }
         }

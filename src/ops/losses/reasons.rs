@@ -23,8 +23,18 @@ pub(super) struct EndReason {
     source: CompactString,
 }
 
-/// The reason for which an instance ended. `None` if it is still registered.
+/// How an instance became unhealthy, if that explains its loss.
+pub(super) fn failure_kind(departure: &Departure) -> Option<&'static str> {
+    let cause = departure.failure()?.cause();
+    Some(cause.map_or("health-check", |cause| cause.original().name()))
+}
+
+/// The reason for which an instance ended. `None` if it is still registered, or was only removed
+/// after its failure.
 pub(super) fn end_reason(departure: &Departure) -> Option<CommonCause> {
+    if departure.failure().is_some() {
+        return None;
+    }
     let cause = departure.cause.as_ref()?.original();
     let source = match cause {
         Cause::Closed(reason) | Cause::ReconnectLeaseOver(reason) => {

@@ -14,7 +14,10 @@ use roster_schema::{
 
 use crate::{
     configs::changes::{ChangeEvidence, Suspect},
-    losses::{CommonCause, LossGroup, ServiceLoss, reasons::end_reason},
+    losses::{
+        CommonCause, Departure, LossGroup, ServiceLoss,
+        reasons::{end_reason, failure_kind},
+    },
 };
 
 /// What the descriptions of all incidents of one report need.
@@ -94,7 +97,7 @@ impl IncidentReporter {
         phrase!(language, "loss-with-failover", what, hurt, sites)
     }
 
-    /// Says why the lost instances ended. `None` unless all ended for the same reason.
+    /// Says why the instances were lost. `None` unless all were lost for the same reason.
     fn describe_end(&self, group: &LossGroup) -> Option<String> {
         let worst = group.services.first()?;
         let last = worst
@@ -108,11 +111,15 @@ impl IncidentReporter {
             .services
             .iter()
             .flat_map(|service| &service.departures);
-        if group.cause != reason && departures.any(|departure| end_reason(departure) != reason) {
+        let is_grouped_by_reason = reason.is_some() && group.cause == reason;
+        let differs = |departure: &Departure| {
+            end_reason(departure) != reason || failure_kind(departure) != failure_kind(last)
+        };
+        if !is_grouped_by_reason && departures.any(differs) {
             return None;
         }
 
-        let why = self.names.describe_end(last.cause.as_ref()?);
+        let why = last.describe(&self.names)?;
         if group.services.len() == 1 && worst.loss.lost == 1 {
             return Some(why);
         }

@@ -17,7 +17,10 @@ use std::{
 };
 
 use compact_str::CompactString;
-use roster_engine::registry::{ServiceView, Views};
+use roster_engine::{
+    registry::{ServiceView, Views},
+    timeline::Timeline,
+};
 use roster_model::{
     Address, Cause, ClientId, CloseReason, DEFAULT_NAMESPACE, Event, EventKind, HostKey,
     HybridTime, Instance, Millis, ServiceKey, Tick, is_scratch_namespace,
@@ -50,6 +53,8 @@ pub struct Departure {
     pub wall: Millis,
     /// Why it ended. None if it is unhealthy.
     pub(crate) cause: Option<Cause>,
+    /// The event with which it became unhealthy, also if it has ended since.
+    unhealthy_event: Option<Box<EventKind>>,
     /// The availability zone of the instance. Empty if it is unknown.
     pub(super) zone: CompactString,
     /// The application in the metadata of the instance. Empty if there is none.
@@ -263,6 +268,7 @@ impl Departure {
             at: at.millis(),
             wall,
             cause: None,
+            unhealthy_event: None,
             zone: CompactString::default(),
             app: CompactString::default(),
             client: None,
@@ -289,8 +295,28 @@ impl Departure {
                 ..unhealthy
             }),
             EventKind::Health { healthy: false, .. }
-            | EventKind::Checked { healthy: false, .. } => Some(unhealthy),
+            | EventKind::Checked { healthy: false, .. } => Some(Self {
+                unhealthy_event: Some(Box::new(kind.clone())),
+                ..unhealthy
+            }),
             _ => None,
+        }
+    }
+
+    /// The change of health that explains the departure. Whoever removes an unhealthy instance only
+    /// cleans up, whereas an end by a failure says more than the symptom before it.
+    pub(super) fn failure(&self) -> Option<&EventKind> {
+        let is_explained_by_end = self.cause.as_ref().is_some_and(|cause| !is_orderly(cause));
+        self.unhealthy_event
+            .as_deref()
+            .filter(|_| !is_explained_by_end)
+    }
+
+    /// Says why the instance departed, with the language and the names of nodes in `names`.
+    pub(super) fn describe(&self, names: &Timeline) -> Option<String> {
+        match self.failure() {
+            Some(event) => names.describe_health_change(event),
+            None => Some(names.describe_end(self.cause.as_ref()?)),
         }
     }
 
@@ -310,6 +336,13 @@ impl Departure {
                     departure.at = earlier.at;
                     departure.wall = earlier.wall;
                 }
+                // The event of an end does not say whether the probes had failed.
+                let had_failed = !departure.was_healthy || departure.is_persistent();
+                if earlier.cause.is_none() && departure.cause.is_some() && had_failed {
+                    departure
+                        .unhealthy_event
+                        .clone_from(&earlier.unhealthy_event);
+                }
                 departure.was_healthy |= earlier.was_healthy;
             }
             if let Some(view) = view {
@@ -318,6 +351,10 @@ impl Departure {
             newest.insert(departure.address.clone(), departure);
         }
         newest
+    }
+
+    fn is_persistent(&self) -> bool {
+        self.client.as_ref().is_some_and(ClientId::is_persistent)
     }
 
     /// Adds what the event did not say, but the registry still knows about the address.
@@ -553,6 +590,10 @@ impl TrackedService {
                 *missing = Departure {
                     at: missing.at,
                     wall: missing.wall,
+                    unhealthy_event: missing
+                        .unhealthy_event
+                        .take()
+                        .filter(|_| missing.cause.is_none()),
                     ..later
                 };
             }
