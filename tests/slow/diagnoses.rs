@@ -348,7 +348,7 @@ async fn check_fatal_config(shop: &Shop) {
             "Probable cause",
             "nacos published",
             "app.yaml",
-            "127.0.0.1:80",
+            "A client on the host of 127.0.0.1:80",
         ],
     )
     .await;

@@ -183,7 +183,7 @@ at-least = at least { $effect }
 callers-unknown = it is unknown who calls { $it }
 read-without-subscription = clients read { $it } without a subscription
 config-published = { $who } published version { $revision } of { $name }.
-departed-after-config = Probable cause: { $change } The instance { $address } received this change, and became unavailable { $delay } later.
+departed-after-config = Probable cause: { $change } A client on the host of { $address } received this change and disconnected, and the instance became unavailable { $delay } after the change.
 registration-denied = A registration of { $name } from { $from } was denied at { $at } (attempts: { $count }).
 write-permission-missing = The user { $user } does not have write permission on `{ $resource }`. An admin can grant it with `roster role grant`.
 credentials-invalid = The client had no valid credentials. It needs a user with write permission on `{ $resource }`.
@@ -191,7 +191,7 @@ provider-down-or-misplaced = Its provider may be down, or may register in anothe
 config-removed = { $who } removed { $name }.
 gray-published = { $who } published the gray release { $gray } of { $name }.
 gray-stopped = { $who } stopped the gray release { $gray } of { $name }.
-possible-cause = Possible cause: { $what } The first instance that listened to it was lost { $delay } later.
+possible-cause = Possible cause: { $what } A client on the same host received it, and the first instance was lost { $delay } later.
 config-changed-since = { $text } It has been changed again since.
 
 ## What the audit trail lacks

@@ -183,7 +183,7 @@ at-least = 至少 { $effect }
 callers-unknown = 无法确定谁在调用{ $it }
 read-without-subscription = 有客户端不经订阅读取{ $it }
 config-published = { $who } 发布了 { $name } 的版本 { $revision }。
-departed-after-config = 可能的原因：{ $change }实例 { $address } 收到此变更，并在 { $delay }后变为不可用。
+departed-after-config = 可能的原因：{ $change }{ $address } 所在主机上的一个客户端收到此变更后断开了连接，该实例在变更 { $delay }后变为不可用。
 registration-denied = 来自 { $from } 的 { $name } 注册请求于 { $at } 被拒绝（共 { $count } 次）。
 write-permission-missing = 用户 { $user } 没有 `{ $resource }` 的写权限。管理员可以用 `roster role grant` 授予。
 credentials-invalid = 客户端没有有效的凭据。它需要一个对 `{ $resource }` 有写权限的用户。
@@ -191,7 +191,7 @@ provider-down-or-misplaced = 它的提供者可能已停止运行，也可能注
 config-removed = { $who } 删除了 { $name }。
 gray-published = { $who } 发布了 { $name } 的灰度版本 { $gray }。
 gray-stopped = { $who } 停止了 { $name } 的灰度版本 { $gray }。
-possible-cause = 可能的原因：{ $what }{ $delay }后，监听它的实例开始丢失。
+possible-cause = 可能的原因：{ $what }同一主机上的客户端收到了该变更，{ $delay }后实例开始丢失。
 config-changed-since = { $text }此后它已被再次修改。
 
 ## What the audit trail lacks
