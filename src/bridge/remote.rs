@@ -20,6 +20,8 @@ use tokio_rustls::rustls::ClientConfig;
 use tonic::transport::{Channel, Endpoint};
 use tower::ServiceExt;
 
+use crate::blocker::BlockerKind;
+
 /// Timeout for a response.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(10);
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -49,9 +51,9 @@ pub enum BridgeError {
     /// This URL leads to this cluster itself.
     #[error("{0}: {message}", message = LOOP_MESSAGE)]
     Loop(String),
-    /// Blockers reject a step. The text names them.
-    #[error("{0}")]
-    Blocked(String),
+    /// Blockers of these kinds reject a step. The text describes them.
+    #[error("{1}")]
+    Blocked(Vec<BlockerKind>, String),
     /// The server does not answer, or the connection broke.
     #[error("{0}")]
     Unreachable(String),

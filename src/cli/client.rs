@@ -193,6 +193,11 @@ pub(super) fn rejected(rejection: ErrorResponse) -> anyhow::Error {
             format!("{message} (see `roster namespace list` and `roster namespace create`)")
         }
         ErrorCode::ServiceIsPersistent => format!("{message}; add --persistent"),
+        ErrorCode::Blocked => {
+            let names = rejection.details.get("blockers").map_or("", String::as_str);
+            let first = names.split(',').next().unwrap_or_default();
+            format!("{message}\nTo accept a blocker, name it, as in `--waive {first}`")
+        }
         _ => message.clone(),
     };
     anyhow::Error::msg(RejectedRequest {

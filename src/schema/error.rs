@@ -188,7 +188,7 @@ pub enum ErrorCode {
     MemberNotFound,
     /// The operation needs the flight recorder, which is off.
     RecorderOff,
-    /// Blockers reject a step of a migration, or the change of a link.
+    /// The `blockers`, separated by commas, reject a step of a migration, or the change of a link.
     Blocked,
     /// Another registry cannot be reached, or rejects a request.
     OriginFailed,

@@ -444,7 +444,12 @@ impl From<BridgeError> for ApiError {
             BridgeError::Group(error) => error.into(),
             BridgeError::Invalid(why) => Self::conflict(ErrorCode::Conflict).because(why),
             BridgeError::Loop(_) => Self::conflict(ErrorCode::Conflict).because(error),
-            BridgeError::Blocked(why) => Self::conflict(ErrorCode::Blocked).because(why),
+            BridgeError::Blocked(kinds, why) => {
+                let names = Vec::from_iter(kinds.iter().map(ToString::to_string));
+                Self::conflict(ErrorCode::Blocked)
+                    .because(why)
+                    .with("blockers", names.join(","))
+            }
             error => {
                 Self::new(StatusCode::FAILED_DEPENDENCY, ErrorCode::OriginFailed).because(error)
             }

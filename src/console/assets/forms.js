@@ -129,6 +129,10 @@ async function send({ method, path, input }, fingerprint, handling = "strict") {
   const answer = await response.json().catch(() => ({ message: `${response.status} ${response.statusText}` }));
   if (["not-logged-in", "token-invalid", "token-expired"].includes(answer.reason)) throw new Rejection(texts.loggedOut);
   if (answer.reason === "similar-name" && (await confirmedAsNew(answer.message))) return send({ method, path, input }, fingerprint, "lenient");
+  if (answer.reason === "blocked" && (await confirmedDespite(answer.message))) {
+    const waive = [...(input.waive ?? []), ...answer.details.blockers.split(",")];
+    return send({ method, path, input: { ...input, waive } }, fingerprint, handling);
+  }
   if (!response.ok) throw new Rejection(answer.message, answer.reason);
   if (answer.deregistered === false) throw new Rejection(texts.nothingRemoved);
   return answer;
@@ -175,6 +179,13 @@ function confirmedAsNew(warning) {
   const list = document.querySelector("#confirm[open] #question > ul") ?? document.createElement("ul");
   list.append(Object.assign(document.createElement("li"), { textContent: warning }));
   return confirmed(texts.sureNewName, list);
+}
+
+/** Asks whether to go on despite some blockers. Confirm works only after the visitor has ticked a box. */
+function confirmedDespite(blockers) {
+  const question = document.querySelector("#blocked").content.cloneNode(true);
+  question.querySelector("p").textContent = blockers;
+  return confirmed(question);
 }
 
 /** Sends a form, and shows the result. */

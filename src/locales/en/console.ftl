@@ -466,6 +466,7 @@ differences = Differences
 failovers = Services that have failed over to this site
 blockers = Blockers
 blocks = Blocks
+accept-blockers = Accept these consequences, and continue anyway
 switch-back = Change configurations in Nacos again
 sure-switch-back = Change configurations in Nacos again? Roster then follows Nacos.
 switch-configs = Change configurations in Roster

@@ -466,6 +466,7 @@ differences = 差异
 failovers = 调用方正在使用此站点的服务
 blockers = 阻碍后续步骤的问题
 blocks = 阻止的步骤
+accept-blockers = 接受上述后果并继续
 switch-back = 改回在 Nacos 中修改配置
 sure-switch-back = 改回在 Nacos 中修改配置？Roster 将跟随 Nacos。
 switch-configs = 改为在 Roster 中修改配置

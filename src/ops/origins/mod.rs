@@ -554,18 +554,17 @@ impl Ops {
                 .flat_map(|status| status.blockers)
                 .filter(|blocker| applies(blocker) && !waived.contains(&blocker.kind))
                 .collect();
-            let Some(Blocker { kind: first, .. }) = blocking.first() else {
+            if blocking.is_empty() {
                 return Ok(());
-            };
+            }
 
             let lines: String = blocking
                 .iter()
                 .map(|blocker| format!("\n  {blocker}"))
                 .collect();
-            Err(BridgeError::Blocked(format!(
-                "{change} is not safe now:{lines}\nTo accept a blocker, name it, as in `--waive \
-             {first}`"
-            )))
+            let kinds = blocking.iter().map(|blocker| blocker.kind).collect();
+            let why = format!("{change} is not safe now:{lines}");
+            Err(BridgeError::Blocked(kinds, why))
         })
     }
 
@@ -656,7 +655,7 @@ impl Ops {
         {
             self.ensure_not_blocked(
                 running,
-                "--read-only",
+                "a change to read-only",
                 &|blocker| blocker.kind == BlockerKind::Exported,
                 waiver,
             )

@@ -52,6 +52,7 @@ async fn the_commands_of_the_runbook_work() {
         sides.nacos_lists("orders", &[1, 2]).await;
         cli.ok(switch, &[]).await;
         cli.rejected(finish, "clients remain on Nacos").await;
+        cli.rejected(finish, "--waive clients").await;
         nacos.state().deregister("orders", 1);
         cli.until(finish, "finished").await;
         cli.ok(status, &["no migration runs"]).await;

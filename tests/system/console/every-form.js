@@ -333,7 +333,7 @@ async function tryForm(page, node, form) {
   }
   await form.meanwhile();
   await click(form.sends);
-  const outcome = form.addUp ? "#toast:text-matches('^Done')" : form.previews ? ERROR : `${ERROR}, #confirm[open]`;
+  const outcome = form.addUp ? "#toast:text-matches('^Done')" : form.previews ? `${ERROR}, #confirm[open] .lines` : `${ERROR}, #confirm[open]`;
   await page.locator(outcome).first().waitFor();
   must(form.addUp || !changes.some((response) => response.ok()), "the colleague's change was overwritten");
   must(changes.every((response) => response.url().includes("expectedPlan=")), "a request is not tied to its plan");

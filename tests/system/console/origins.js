@@ -2,7 +2,7 @@
 
 import { join } from "node:path";
 import { PASSWORD, RosterNode } from "./node.js";
-import { DESKTOP, fillDialog, inspect, logInAs, must, openPage, PHONE, press, step, TABLET } from "./steps.js";
+import { confirmPreview, DESKTOP, fillDialog, inspect, logInAs, must, openPage, PHONE, press, step, TABLET } from "./steps.js";
 
 const ADDRESSES = "Server addresses, comma-separated";
 const login = (password) => ({ "Remote user": "nacos", "Remote password": password });
@@ -37,6 +37,7 @@ export async function migrate(browser, program, pictures) {
       must((await services("Still in Nacos").allInnerTexts()).join() === "orders", "orders remains");
       await page.getByRole("row", { name: /instances of Nacos are still listed.*Finish the migration/ }).waitFor();
       await confirm("Finish the migration");
+      await confirmPreview(page, "finish is not safe now", "Cancel");
       await page.getByRole("status").getByText("finish is not safe now").click();
     });
     await step("links a site, and unlinks it", async () => {
@@ -70,6 +71,20 @@ export async function migrate(browser, program, pictures) {
       await start();
       await until(node, (nacos) => nacos.clientCount === 0);
       await confirm("Finish the migration");
+      await section("nacos").waitFor({ state: "detached" });
+    });
+    await step("accepts a blocker, and is not told to use a flag", async () => {
+      await source.register("orders", "127.0.0.5", 8080);
+      await start();
+      await until(node, (nacos) => nacos.imported > 0);
+      await confirm("Finish the migration");
+      const question = page.locator("#confirm[open]");
+      await question.getByText("instances of Nacos are still listed").waitFor();
+      must(!(await question.innerText()).includes("--"), "it names a flag");
+      await inspect(page, join(pictures, "migration-blocked.png"));
+      await press(page, "Confirm");
+      await question.locator("input:focus:invalid").check();
+      await press(page, "Confirm");
       await section("nacos").waitFor({ state: "detached" });
     });
   } finally {
