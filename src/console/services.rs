@@ -6,11 +6,12 @@ use std::{
 };
 
 use askama::Template;
-use roster_model::Language;
+use futures_util::future::join_all;
+use roster_model::{DEFAULT_GROUP, Language, ServiceKey};
 use roster_schema::{
-    ClientSearchParams, ClientSearchResult, ConfigList, ConfigListParams, FoundService,
-    InstanceAvailability, InstanceTotals, ServiceName, ServiceSearchParams, ServiceSearchResult,
-    endpoints,
+    ClientSearchParams, ClientSearchResult, ConfigList, ConfigListParams, ExplainParams,
+    FoundService, InstanceAvailability, InstanceTotals, ServiceName, ServiceSearchParams,
+    ServiceSearchResult, endpoints,
 };
 
 use crate::{
@@ -23,6 +24,8 @@ use crate::{
 
 /// The most configs that a search shows.
 const CONFIGS: usize = 50;
+/// The most namespaces in which a search without results asks all nodes for denied registrations.
+const EXPLAINED_NAMESPACES: usize = 16;
 
 /// Whether the searched namespaces have no service at all, as opposed to no match. Pages then
 /// explain how to register the first instance. False if the visitor may not see the totals.
@@ -176,8 +179,19 @@ struct ServicesPage<'a> {
     clients: Option<ClientSearchResult>,
     /// The page of the address that somebody searches for.
     address: Option<String>,
+    /// Only if the search has found no service.
+    hints: SearchHints,
     first: Option<String>,
     next: Option<String>,
+}
+
+/// Where a service may be that a search has not found.
+#[derive(Default)]
+struct SearchHints {
+    /// The same search in all namespaces, if that finds something.
+    elsewhere: Option<String>,
+    /// The services of exactly that name whose registration is denied, each with the explanation.
+    denied: Vec<(ServiceName, String)>,
 }
 
 /// What the visitor searches for, as the URL of the page says.
@@ -235,6 +249,34 @@ impl<'a> SearchForm<'a> {
         context.ask(endpoints::SEARCH_SERVICES, &params).await
     }
 
+    /// Looks for the service in other namespaces, and among the denied registrations. The page
+    /// works without these hints, so errors are ignored.
+    async fn find_hints(&self, context: &PageContext) -> SearchHints {
+        let mut hints = SearchHints::default();
+        let mut namespaces = vec![self.namespace];
+        if self.namespace == "*" {
+            let ids = context.namespaces.iter().map(|entry| entry.id.as_str());
+            namespaces = ids.take(EXPLAINED_NAMESPACES).collect();
+        } else {
+            let everywhere = Self {
+                namespace: "*",
+                ..*self
+            };
+            let found = everywhere.find_services(context).await;
+            if found.is_ok_and(|found| !found.services.is_empty()) {
+                hints.elsewhere = Some(everywhere.page_url(""));
+            }
+        }
+
+        let questions = namespaces
+            .into_iter()
+            .map(|namespace| explain_denial(context, namespace, self.words));
+        hints
+            .denied
+            .extend(join_all(questions).await.into_iter().flatten());
+        hints
+    }
+
     async fn find_clients(
         &self,
         context: &PageContext,
@@ -272,6 +314,31 @@ impl<'a> SearchForm<'a> {
     }
 }
 
+/// The explanation for a service of the default group that has no instance because its
+/// registration is denied.
+async fn explain_denial(
+    context: &PageContext,
+    namespace: &str,
+    name: &str,
+) -> Option<(ServiceName, String)> {
+    let key = ServiceKey::new(namespace, DEFAULT_GROUP, name).ok()?;
+    // The API would record a denied request.
+    if !context.principal.may_read(&key) {
+        return None;
+    }
+
+    let service = ServiceName::from(&key);
+    let params = ExplainParams {
+        service: service.reference(),
+        limit: 1.into(),
+        ..Default::default()
+    };
+    let explanation = context.ask(endpoints::EXPLAIN, &params).await.ok()?;
+    let is_denied = explanation.has_problem && explanation.instances.is_empty();
+    let why = explanation.answer.into_iter().next()?;
+    is_denied.then_some((service, why))
+}
+
 /// `GET /console/services?namespace=&query=&failing=&unhealthy=&after=`: one page of the matching
 /// services. The first page of a search also has matching clients and configs.
 pub(super) async fn show(context: &PageContext) -> PageResult {
@@ -286,6 +353,11 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         Some(totals) if totals.failing_count == 0 => BTreeSet::new(),
         _ => harmless_losses(read_incidents(context).await?.as_ref()),
     };
+
+    let mut hints = SearchHints::default();
+    if services.services.is_empty() && !search.is_only_for_services() {
+        hints = search.find_hints(context).await;
+    }
 
     let title = if search.words.is_empty() {
         context.t("services")
@@ -314,6 +386,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         next: services.next.as_ref().map(|next| search.page_url(next)),
         clients: clients?,
         address: ip_in(search.words).map(|ip| links::host(&ip)),
+        hints,
         found: services,
     };
     Ok(page.render()?)

@@ -253,3 +253,26 @@ async fn each_report_says_whether_permissions_may_have_shortened_it() {
     }
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_search_without_results_points_to_a_denied_registration_or_another_namespace() {
+    const ELSEWHERE: &str = "Another namespace has a matching service";
+    let (node, admin) = start_with_prod().await;
+    let reader = user(&node, &admin, "reader", "public:*:*", "r").await;
+    let search = async |query: &str, token: &str| {
+        page(&node, &format!("/console/services?{query}"), token).await
+    };
+
+    let orders = "namespace=public&query=orders";
+    assert!(search(orders, &admin).await.contains(ELSEWHERE));
+    assert!(!search(orders, &reader).await.contains(ELSEWHERE));
+
+    let _denied = caller_of_orders(&node, "public", "cart", &reader).await;
+    for namespace in ["public", "*"] {
+        let shown = search(&format!("namespace={namespace}&query=cart"), &reader).await;
+        assert!(shown.contains("A registration of cart from"), "{shown}");
+    }
+    let shown = search("namespace=public&query=nothing", &admin).await;
+    assert!(!shown.contains("A registration of") && !shown.contains(ELSEWHERE));
+    node.stop().await;
+}

@@ -81,6 +81,7 @@ only-failing = Unavailable
 with-unhealthy = With unhealthy instances
 all-namespaces = All namespaces
 no-services = No service was found
+found-elsewhere = Another namespace has a matching service.
 no-results-hint = Try fewer filters, or another namespace.
 first-page = First page
 instances = Instances

@@ -81,6 +81,7 @@ only-failing = 不可调用
 with-unhealthy = 有不健康的实例
 all-namespaces = 所有命名空间
 no-services = 没有找到服务
+found-elsewhere = 其他命名空间中有匹配的服务。
 no-results-hint = 请减少筛选条件，或换一个命名空间。
 first-page = 首页
 instances = 实例
