@@ -1,6 +1,7 @@
 //! Doctor, explain, and the searches for clients and subscribers. Responses name the nodes that did
 //! not respond.
 
+use futures_util::future::try_join;
 use roster_api::http::{ApiResult, bad_request, context::Context};
 use roster_engine::{
     acl::AccessTarget,
@@ -216,10 +217,19 @@ pub(crate) async fn clients(
         ));
     }
 
-    let matches = context
-        .api
-        .find_clients(&context.principal, text, ip)
-        .await?;
+    let (api, principal) = (&context.api, &context.principal);
+    let hosts = (!ip.is_empty()).then(|| ip.clone()).into_iter().collect();
+    let (mut matches, listened) = try_join(
+        api.find_clients(principal, text, ip),
+        api.configs().of_hosts(principal, hosts),
+    )
+    .await?;
+    for node in listened.unresponsive_nodes {
+        if !matches.silent.contains(&node) {
+            matches.silent.push(node);
+        }
+    }
+
     let mut clients = Vec::new();
     for (node, entry) in matches.entries {
         clients.push(FoundClient {
@@ -238,6 +248,8 @@ pub(crate) async fn clients(
             .has_filtered_view(ResourceKind::Services, None),
         truncated: clients.len() >= MAX_CLIENTS,
         clients,
+        configs: listened.configs,
+        configs_truncated: listened.is_truncated,
         unresponsive_nodes: matches.silent,
         down_nodes: matches.down,
     })

@@ -303,6 +303,12 @@ pub struct ReplacedValues {
 pub struct ClientSearchResult {
     /// The clients.
     pub clients: Vec<FoundClient>,
+    /// Only for a search by `ip`: the configs that the clients there listen to.
+    #[serde(default)]
+    pub configs: Vec<ListenedConfig>,
+    /// Whether there are more of these configs.
+    #[serde(default)]
+    pub configs_truncated: bool,
     /// Whether there may be more.
     pub truncated: bool,
     /// Whether the user may not read all services, so that their clients may be missing.

@@ -276,3 +276,24 @@ async fn a_search_without_results_points_to_a_denied_registration_or_another_nam
     assert!(!shown.contains("A registration of") && !shown.contains(ELSEWHERE));
     node.stop().await;
 }
+
+#[tokio::test]
+async fn the_page_of_a_host_lists_the_readable_configs_that_it_listens_to() {
+    let (node, admin) = start_with_prod().await;
+    let outsider = user(&node, &admin, "outsider", "public:*:*", "r").await;
+    let config = json!({"tenant": "prod", "group": "g", "dataId": "first", "md5": ""});
+    let request = json!({"listen": true, "configListenContexts": [config]});
+    let listener = Session::connect(&node).await;
+    call_signed(&listener, "ConfigBatchListenRequest", &request, &admin).await;
+
+    // The test client reports 10.9.9.9 as its address.
+    for (ip, token, is_listed) in [
+        ("10.9.9.9", &admin, true),
+        ("10.9.9.9", &outsider, false),
+        ("10.9.9.8", &admin, false),
+    ] {
+        let shown = page(&node, &format!("/console/history?ip={ip}"), token).await;
+        assert_eq!(shown.contains(">first</a>"), is_listed, "{shown}");
+    }
+    node.stop().await;
+}

@@ -216,6 +216,7 @@ about-listened-configs = Clients on the hosts of this service listen to these co
 only-readable-configs = Only configurations that you can read are listed.
 listened-configs-truncated = This service has too many hosts or configurations, so some configurations may be missing.
 does-not-exist = Does not exist
+host-configs = Configurations that this host listens to
 
 ## The overview, graphs, events and problems
 

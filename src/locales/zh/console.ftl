@@ -216,6 +216,7 @@ about-listened-configs = 此服务所在主机上的客户端正在监听这些�
 only-readable-configs = 仅列出你有权读取的配置。
 listened-configs-truncated = 此服务的主机或配置过多，部分配置可能未列出。
 does-not-exist = 不存在
+host-configs = 此主机监听的配置
 
 ## The overview, graphs, events and problems
 

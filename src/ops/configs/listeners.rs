@@ -20,7 +20,7 @@ const MAX_HOSTS: usize = 100;
 /// The most configs that are listed for a service.
 const MAX_CONFIGS: usize = 100;
 
-/// The configs that clients on the hosts of a service listen to.
+/// The configs that clients on some hosts listen to, such as those of a service.
 #[derive(Debug, Default)]
 pub struct ServiceConfigs {
     /// Those that exist come first.
@@ -259,6 +259,18 @@ impl ConfigOps<'_> {
                 hosts.insert(instance.ip.to_string());
             }
         }
+
+        let mut listened = self.of_hosts(principal, hosts).await?;
+        listened.is_truncated |= has_more_hosts;
+        Ok(listened)
+    }
+
+    /// Finds the configs that the clients at these IP addresses listen to.
+    pub async fn of_hosts(
+        self,
+        principal: &Principal,
+        mut hosts: BTreeSet<String>,
+    ) -> Result<ServiceConfigs, OpsError> {
         if hosts.is_empty() {
             return Ok(ServiceConfigs::default());
         }
@@ -281,7 +293,7 @@ impl ConfigOps<'_> {
             })
             .await?;
 
-        let is_truncated = has_more_hosts || configs.len() > MAX_CONFIGS;
+        let is_truncated = configs.len() > MAX_CONFIGS;
         configs.truncate(MAX_CONFIGS);
         Ok(ServiceConfigs {
             configs,
