@@ -1,12 +1,14 @@
 //! Namespaces.
 
 use askama::Template;
-use roster_schema::endpoints;
+use roster_schema::{NamespaceEntry, endpoints};
+use serde_json::json;
 
 use crate::{
     frame::{Frame, Section},
     links,
     page_context::{PageContext, PageResult},
+    plan::seen,
     widgets::Texts,
 };
 
@@ -16,6 +18,11 @@ struct NamespacesPage<'a> {
     frame: Frame<'a>,
     /// Whether any listed namespace allows anonymous access.
     has_anonymous_access: bool,
+}
+
+/// What the dialog to rename a namespace shows.
+fn seen_namespace(entry: &NamespaceEntry) -> String {
+    seen(&json!({"name": entry.name, "description": entry.description}))
 }
 
 /// `GET /console/namespaces`: the namespaces in which the visitor may read something.

@@ -1,4 +1,4 @@
-//! Lists, creates and removes namespaces.
+//! Lists, creates, renames and removes namespaces.
 
 use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_cluster::raft::GroupError;
@@ -9,7 +9,7 @@ use roster_model::{
 };
 use roster_schema::{
     CHANGED, ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode,
-    NamespaceEntry, NamespaceList, NoInput,
+    NamespaceEntry, NamespaceList, NoInput, UpdateNamespaceRequest,
 };
 use uuid::Uuid;
 
@@ -52,6 +52,45 @@ pub(crate) async fn list(context: &Context, _: NoInput) -> ApiResult<NamespaceLi
     Ok(NamespaceList { namespaces })
 }
 
+/// Validates the name and the description of a namespace.
+fn check_labels(name: &str, description: &str) -> ApiResult<()> {
+    check_param(ParamName::NamespaceName, not_blank("name", name)?)?;
+    if description.chars().count() > limits::NAMESPACE_DESCRIPTION {
+        return Err(ParamError::Length("description", limits::NAMESPACE_DESCRIPTION).into());
+    }
+    Ok(())
+}
+
+/// `POST /roster/v1/namespaces/update`: changes the name or the description of a namespace that
+/// somebody has created.
+pub(crate) async fn update(
+    context: &Context,
+    request: UpdateNamespaceRequest,
+) -> ApiResult<Prepared<'_, ChangeResponse>> {
+    context.api.group.catch_up().await?;
+    let id = resolve::namespace(context, not_blank("id", &request.id)?).await?;
+    let Some(stored) = context.reader()?.namespaces()?.get(&id).cloned() else {
+        return Err(ApiError::conflict(ErrorCode::Conflict)
+            .because("only a namespace that was created has a name and a description"));
+    };
+
+    let is_renamed = request.name.as_ref().is_some_and(|new| *new != stored.name);
+    let name = request.name.unwrap_or(stored.name);
+    let description = request.description.or(stored.description);
+    check_labels(&name, description.as_deref().unwrap_or_default())?;
+    if is_renamed {
+        resolve::new_namespace(context, &id, &name)?;
+    }
+
+    let namespace = Namespace {
+        id,
+        name,
+        description,
+    };
+    let proposal = Proposal::Namespace(NamespaceOperation::Update(namespace));
+    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
+}
+
 /// `POST /roster/v1/namespaces`: creates a namespace, with a random id unless one is given.
 pub(crate) async fn create(
     context: &Context,
@@ -69,10 +108,7 @@ pub(crate) async fn create(
     };
 
     check_param(ParamName::Namespace, &id)?;
-    check_param(ParamName::NamespaceName, not_blank("name", &name)?)?;
-    if description.chars().count() > limits::NAMESPACE_DESCRIPTION {
-        return Err(ParamError::Length("description", limits::NAMESPACE_DESCRIPTION).into());
-    }
+    check_labels(&name, &description)?;
     resolve::new_namespace(context, &id, &name)?;
 
     let namespace = Namespace {

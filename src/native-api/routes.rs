@@ -81,6 +81,7 @@ routes! {
     LIST_LOSSES => insight::losses, ListLosses;
     LIST_NAMESPACES => namespaces::list, ListVisibleNamespaces;
     CREATE_NAMESPACE => namespaces::create as Prepared, CreateNamespace;
+    UPDATE_NAMESPACE => namespaces::update as Prepared, UpdateNamespace;
     DELETE_NAMESPACE => namespaces::remove as Prepared, DeleteNamespace;
     LIST_INSTANCES => naming::instances, ListInstances;
     REGISTER_INSTANCE => naming::register as Prepared, RegisterInstance;

@@ -54,6 +54,10 @@ pub static LIST_NAMESPACES: Endpoint<NoInput, NamespaceList> =
 pub static CREATE_NAMESPACE: Endpoint<CreateNamespaceRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/namespaces");
 
+/// Changes the name or the description of a namespace.
+pub static UPDATE_NAMESPACE: Endpoint<UpdateNamespaceRequest, ChangeResponse> =
+    Endpoint::post("/roster/v1/namespaces/update");
+
 /// Deletes an unused namespace without configs and instances, and its empty services.
 pub static DELETE_NAMESPACE: Endpoint<DeleteNamespaceParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/namespaces");

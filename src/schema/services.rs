@@ -376,3 +376,19 @@ pub struct CreateNamespaceRequest {
     #[serde(default)]
     pub description: CompactString,
 }
+
+/// Renames a namespace. Clients use its id, so they notice nothing. What is omitted stays.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct UpdateNamespaceRequest {
+    /// The id of a namespace that somebody has created.
+    #[schemars(example = &"staging")]
+    pub id: CompactString,
+    /// The name for people.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"Pre-production")]
+    pub name: Option<CompactString>,
+    /// What it is for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub description: Option<CompactString>,
+}

@@ -273,6 +273,7 @@ fn cases(issuer: &str) -> Vec<Case> {
         case(http("POST /nacos/v2/console/namespace?namespaceId=test&namespaceName=test"), "createNamespace", &["namespace test"]),
         case(http("PUT /nacos/v2/console/namespace?namespaceId=test&namespaceName=renamed"), "updateNamespace", &["namespace test"]),
         case(http("DELETE /nacos/v2/console/namespace?namespaceId=test"), "deleteNamespace", &["namespace test"]),
+        case(native("namespaces/update", &json!({"id": "prod", "name": "Production"})), "updateNamespace", &["namespace prod"]),
         case(http("DELETE /roster/v1/namespaces?id=prod"), "deleteNamespace", &["namespace prod"]),
 
         // The life of a user, and of an external identity.

@@ -359,7 +359,7 @@ function edited(form) {
 
 if (preview) updateRows();
 
-/** Opens the dialog that a button names, with empty fields except those that the button sets with `data-set-NAME`. */
+/** Opens the dialog that a button names, with empty fields except those that the button sets with `data-set-NAME` and `data-seen`. */
 function openDialog(button) {
   const dialog = document.getElementById(button.dataset.open);
   const form = dialog.querySelector("form");
@@ -367,7 +367,11 @@ function openDialog(button) {
   form.querySelectorAll(".pair").forEach((pair) => pair.remove());
   report(form, "");
   for (const { name, value } of button.attributes) {
-    if (name.startsWith("data-set-")) form.elements[name.slice("data-set-".length)].value = value;
+    if (name === "data-seen") form.dataset.seen = value;
+    if (!name.startsWith("data-set-")) continue;
+    const field = form.elements[name.slice("data-set-".length)];
+    // A field with data-if-changed is compared with its default.
+    field["ifChanged" in field.dataset ? "defaultValue" : "value"] = value;
   }
   dialog.showModal();
 }

@@ -498,6 +498,7 @@ step-finish = Finish
 ## Namespaces, users and the audit trail
 
 new-namespace = New namespace
+rename = Rename
 id = ID
 sure-new-name = Confirm only if you want the name as you typed it.
 sure-namespace = Remove the namespace { $name }? It must be empty, and no client may use it.

@@ -498,6 +498,7 @@ step-finish = 完成
 ## Namespaces, users and the audit trail
 
 new-namespace = 新建命名空间
+rename = 重命名
 id = 标识
 sure-new-name = 仅当您确实要使用所输入的名称时才确认。
 sure-namespace = 删除命名空间 { $name }？它必须为空，且没有客户端在使用。

@@ -194,7 +194,18 @@ async function revertBelowFragment(session) {
   await editor.getByText("first").waitFor();
 }
 
+async function renameNamespace(session) {
+  const { page, node } = session;
+  await node.ask("POST", "/roster/v1/namespaces", { id: "qa", name: "Tests" });
+  await session.open("namespaces");
+  await press(page, "Rename Tests");
+  await node.ask("POST", "/roster/v1/namespaces/update", { id: "qa", description: "by Bob" });
+  await fillDialog(page, { Name: "Quality" }, "Save");
+  await page.getByRole("row", { name: "Quality" }).getByText("by Bob").waitFor();
+}
+
 const TASKS = {
+  "renames a namespace, and keeps a colleague's description": renameNamespace,
   "sees new configs, listeners and versions, and keeps her draft": watchConfig,
   "sees the result of a revert on a page with a fragment": revertBelowFragment,
   "Back returns to a draft, which keeps a colleague's change": returnToDraft,

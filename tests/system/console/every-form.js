@@ -179,6 +179,15 @@ function cases(node, source) {
       meanwhile: () => post("/namespaces", { id: "created", name: "Bob" }),
       sends: "Create",
     },
+    UPDATE_NAMESPACE: {
+      arrange: () => post("/namespaces", { id: "renamed", name: "first" }),
+      page: "namespaces",
+      opens: "Rename first",
+      fields: { name: "Ann" },
+      sendsDefaults: true,
+      meanwhile: () => post("/namespaces/update", { id: "renamed", name: "Bob" }),
+      sends: "Save",
+    },
     DELETE_NAMESPACE: {
       arrange: () => post("/namespaces", { id: "unused", name: "unused" }),
       page: "namespaces",
@@ -319,7 +328,7 @@ async function tryForm(page, node, form) {
     // Default values either lead nowhere, or are the current ones and need no question.
     await open();
     await click(form.previews ?? form.sends);
-    await page.locator(form.sendsDefaults ? "output:text-is('Done')" : STOPPED).first().waitFor();
+    await page.locator(form.sendsDefaults ? ":is(output, #toast):text-is('Done')" : STOPPED).first().waitFor();
     must(form.sendsDefaults || !changes.some((response) => response.ok()), "the default values have made a change");
     changes.length = 0;
   }
