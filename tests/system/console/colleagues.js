@@ -204,24 +204,28 @@ async function renameNamespace(session) {
   await page.getByRole("row", { name: "Quality" }).getByText("by Bob").waitFor();
 }
 
-const TASKS = {
-  "renames a namespace, and keeps a colleague's description": renameNamespace,
-  "sees new configs, listeners and versions, and keeps her draft": watchConfig,
-  "sees the result of a revert on a page with a fragment": revertBelowFragment,
+/** These depend on how a browser restores forms and edits text, so they also run in Firefox. */
+export const EDITOR_TASKS = {
   "Back returns to a draft, which keeps a colleague's change": returnToDraft,
+  "Back selects no other configs": returnToSelection,
   "two changes of a description conflict": describeTogether,
   "edits and widens a running gray release": widenGrayRelease,
-  "Back selects no other configs": returnToSelection,
+  "sees new configs, listeners and versions, and keeps her draft": watchConfig,
+  "sees the result of a revert on a page with a fragment": revertBelowFragment,
+};
+const TASKS = {
+  ...EDITOR_TASKS,
   "Undo leaves a colleague's later weight": undoAfterColleague,
   "enables a drained instance without a warning": enableDrained,
   "adds a member to a team, which keeps its access": addMember,
   "does not shorten a rotation by accident": extendRotation,
   "sees the namespace of a registration and of a drain": chooseNamespace,
+  "renames a namespace, and keeps a colleague's description": renameNamespace,
 };
 
-export async function workBesideColleague(browser, node, pictures) {
+export async function workBesideColleague(browser, node, pictures, tasks = TASKS) {
   await node.token();
-  for (const [task, perform] of Object.entries(TASKS)) {
+  for (const [task, perform] of Object.entries(tasks)) {
     const session = new Session(await openPage(browser), node, "nacos", "public", pictures);
     await logInAs(session.page, node, "nacos", PASSWORD);
     await step(task, () => perform(session));

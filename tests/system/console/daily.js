@@ -61,6 +61,7 @@ export class Session {
 
   async picture(name) {
     await this.check();
+    if (!this.pictures) return accessible(this.page);
     await inspect(this.page, join(this.pictures, `${name}-${this.namespace}.png`));
   }
 

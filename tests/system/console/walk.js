@@ -2,9 +2,9 @@
 
 import { mkdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { chromium } from "playwright-core";
+import { chromium, firefox } from "playwright-core";
 import { watchCluster } from "./cluster.js";
-import { workBesideColleague } from "./colleagues.js";
+import { EDITOR_TASKS, workBesideColleague } from "./colleagues.js";
 import { workDaily } from "./daily.js";
 import { runDubbo } from "./dubbo.js";
 import { tryEveryForm } from "./every-form.js";
@@ -22,7 +22,7 @@ import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, s
 import { seeTemporaryState } from "./temporary-state.js";
 import { typeWrongNames } from "./wrong-names.js";
 
-const [program, executablePath, pictures] = process.argv.slice(2);
+const [program, executablePath, pictures, firefoxPath] = process.argv.slice(2);
 const SERVICES = Number(process.env.SERVICES ?? 100_000);
 /** The pages that exist on a node without any data. */
 const EMPTY_PAGES = ["overview", "services", "search", "history", "configs", "new", "cluster", "origins", "problems", "namespaces", "users", "account", "audit"];
@@ -189,6 +189,17 @@ async function withNode(part) {
   await part(node).finally(() => node.stop());
 }
 
+/** Runs the editor's tasks in an ordinary Firefox, which Playwright drives over WebDriver BiDi. */
+async function editInFirefox(node) {
+  if (!firefoxPath) return console.log("skipped: the editor in Firefox needs Firefox");
+  // Like Chromium, it may resolve no real name.
+  const firefoxUserPrefs = { "network.dns.disabled": true, "network.dns.forceResolve": "127.0.0.1" };
+  const other = await firefox.launch({ channel: "moz-firefox", executablePath: firefoxPath, firefoxUserPrefs });
+  // It takes no pictures, because Playwright would add an inline style for them, which the policy blocks.
+  const noPictures = undefined;
+  await workBesideColleague(other, node, noPictures, EDITOR_TASKS).finally(() => other.close());
+}
+
 mkdirSync(pictures, { recursive: true });
 // Chromium calls its maker even without background networking, so it may resolve no real name.
 const args = ["--disable-quic", "--disable-background-networking", "--host-resolver-rules=MAP *.test 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1"];
@@ -207,6 +218,7 @@ const PARTS = {
   "temporary-state": () => seeTemporaryState(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),
   colleagues: () => withNode((node) => workBesideColleague(browser, node, pictures)),
+  firefox: () => withNode(editInFirefox),
   "every-form": () => withNode((node) => withNode((source) => tryEveryForm(browser, node, source))),
   rotation: () => rotatePassword(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
