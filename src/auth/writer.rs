@@ -292,8 +292,10 @@ impl WriteRequest {
         let _slots = slots?;
         let command = Command {
             is_restore: self.operation == OperationId::RestoreNamespace,
-            is_restricted: matches!(command.change, Proposal::Instance(_))
-                && !self.principal.is_admin(),
+            is_restricted: matches!(
+                command.change,
+                Proposal::Instance(_) | Proposal::Metadata(_)
+            ) && !self.principal.is_admin(),
             ..command
         };
         let reply = commit(&*self.principal.authorizer.group, command).await?;

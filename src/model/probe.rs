@@ -222,6 +222,7 @@ impl ClusterMetadata {
     pub fn withholds_secrets_from(&self, instance: &Instance) -> bool {
         let recipients = self.secret_recipients.as_ref();
         recipients.is_some_and(|recipients| !recipients.includes(&instance.ip, instance.port))
+            && self.checker.has_secrets()
     }
 
     /// The probe for an instance of this cluster: the cluster's checker for a persistent instance,

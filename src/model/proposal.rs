@@ -75,7 +75,8 @@ pub struct Command {
     /// then, only the total.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restore: bool,
-    /// Whether a user who may not read the secrets of health checks changes a persistent instance.
+    /// Whether a user who may not read the secrets of health checks changes a persistent instance,
+    /// or the settings of a service.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restricted: bool,
 }

@@ -25,6 +25,9 @@ pub struct SecretRecipients {
     addresses: BTreeSet<CompactString>,
     /// Networks in CIDR notation.
     networks: BTreeSet<CompactString>,
+    /// Whether a user other than an admin has chosen them. They then get only that user's secrets.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_provisional: bool,
 }
 
 /// The text names no recipient.
@@ -33,14 +36,20 @@ pub struct SecretRecipients {
 pub struct SecretRecipientError(CompactString);
 
 impl SecretRecipients {
-    /// Parses addresses of instances, and networks.
+    /// Parses addresses of instances, IP addresses and networks.
     pub fn parse(entries: &[CompactString]) -> Result<Self, SecretRecipientError> {
         let mut recipients = Self::default();
         for entry in entries {
             let text = entry.trim();
-            if let Ok(network) = text.parse::<IpNet>() {
+            if let Ok(network) = text
+                .parse()
+                .or_else(|_| text.parse::<IpAddr>().map(IpNet::from))
+            {
                 recipients.networks.insert(network.to_compact_string());
-            } else if text.parse::<HostPort>().is_ok() {
+            } else if text
+                .rsplit_once(':')
+                .is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+            {
                 recipients.addresses.insert(text.into());
             } else {
                 return Err(SecretRecipientError(entry.clone()));
@@ -85,7 +94,7 @@ impl SecretRecipients {
 }
 
 fn entry(ip: &str, port: u16) -> CompactString {
-    let host = ip.into();
+    let host = ip.trim_matches(['[', ']']).into();
     HostPort { host, port }.to_compact_string()
 }
 
@@ -119,13 +128,13 @@ mod tests {
     fn a_recipient_is_an_instance_or_a_network() {
         let entries = ["10.0.0.0/24", " DB-1:3306", "[::1]:80"].map(Into::into);
         let recipients = SecretRecipients::parse(&entries).unwrap();
-        for (ip, port) in [("10.0.0.9", 1), ("DB-1", 3306), ("::1", 80)] {
+        for (ip, port) in [("10.0.0.9", 1), ("DB-1", 3306), ("::1", 80), ("[::1]", 80)] {
             assert!(recipients.includes(ip, port), "{ip}");
         }
         for (ip, port) in [("10.0.1.9", 1), ("DB-1", 80), ("10.0.0.9.example", 1)] {
             assert!(!recipients.includes(ip, port), "{ip}");
         }
-        for invalid in ["", "10.0.0.1", "10.0.0.0/33", "a:b"] {
+        for invalid in ["", "db", "10.0.0.0/33", "a:b"] {
             assert!(SecretRecipients::parse(&[invalid.into()]).is_err());
         }
     }

@@ -4,8 +4,8 @@ use roster_api::http::{ApiError, ApiResult, context::Context};
 use roster_cluster::raft::GroupError;
 use roster_engine::node::NodeError;
 use roster_model::{
-    DEFAULT_NAMESPACE, MetadataOperation, Namespace, NamespaceOperation, ParamError, ParamName,
-    Proposal, RegistryError, ServiceKey, check_param, limits,
+    DEFAULT_NAMESPACE, Namespace, NamespaceOperation, ParamError, ParamName, Proposal,
+    RegistryError, check_param, limits,
 };
 use roster_schema::{
     CHANGED, ChangeResponse, CreateNamespaceRequest, DeleteNamespaceParams, ErrorCode,
@@ -121,7 +121,8 @@ pub(crate) async fn create(
 }
 
 /// `DELETE /roster/v1/namespaces?id=`: removes an unused namespace without configs and instances,
-/// together with its empty services and the permissions that name it. Any other would go on to exist, without its name.
+/// together with its empty services and the permissions that name it. Any other would go on to
+/// exist, without its name.
 pub(crate) async fn remove(
     context: &Context,
     params: DeleteNamespaceParams,
@@ -141,23 +142,20 @@ pub(crate) async fn remove(
             .because("the default namespace cannot be removed"));
     }
 
-    let services = empty_services(context, &id)?;
+    require_empty(context, &id)?;
+    let mut proposals = context.api.service_removals(&id)?;
     if context.api.is_namespace_in_use(&id).await? {
         return Err(ApiError::conflict(ErrorCode::NamespaceInUse).with("namespace", id));
     }
     let is_created = context.reader()?.namespaces()?.contains_key(&id);
-    if !is_created && services.is_empty() && permission_removals.is_empty() {
+    if !is_created && proposals.is_empty() && permission_removals.is_empty() {
         // Only the settings of single sign-on name it.
         return Err(ApiError::not_found(ErrorCode::NamespaceNotFound).with("namespace", id));
     }
 
     // Each service and each permission is a change of its own, so the plan and the audit trail show
     // it.
-    let service_count = services.len();
-    let mut proposals = Vec::new();
-    for service in services {
-        proposals.push(Proposal::Metadata(MetadataOperation::Remove { service }));
-    }
+    let service_count = proposals.len();
     proposals.extend(permission_removals);
     proposals.push(Proposal::Namespace(NamespaceOperation::Delete(id)));
     Ok(Prepared::new(proposals, move |mut proposals| async move {
@@ -169,21 +167,14 @@ pub(crate) async fn remove(
     }))
 }
 
-/// The services of a namespace. Fails if it has configs, or a service with instances.
-fn empty_services(context: &Context, id: &str) -> ApiResult<Vec<ServiceKey>> {
+/// Fails if a namespace has configs, or a service with instances.
+fn require_empty(context: &Context, id: &str) -> ApiResult<()> {
     let reader = context.reader()?;
     let configs = reader.committed_configs()?.count_with_gray(id);
-
-    let mut empty = Vec::new();
-    let mut services_with_instances = 0;
-    for service in reader.registered()?.services(Some(id)) {
-        let view = service.view();
-        if view.instances > 0 {
-            services_with_instances += 1;
-        } else if view.listed {
-            empty.push(ServiceKey::clone(&service.key));
-        }
-    }
+    let services = reader.registered()?.services(Some(id));
+    let services_with_instances = services
+        .filter(|service| service.view().instances > 0)
+        .count();
 
     if configs > 0 || services_with_instances > 0 {
         return Err(ApiError::conflict(ErrorCode::NamespaceNotEmpty)
@@ -191,7 +182,7 @@ fn empty_services(context: &Context, id: &str) -> ApiResult<Vec<ServiceKey>> {
             .with("configs", configs)
             .with("services", services_with_instances));
     }
-    Ok(empty)
+    Ok(())
 }
 
 /// Makes the `removals` of services. A service that has expired meanwhile is no error.

@@ -4,7 +4,11 @@ use std::collections::BTreeMap;
 
 use compact_str::CompactString;
 use roster_auth::Principal;
-use roster_model::{AccessOperation, DEFAULT_NAMESPACE, Namespace, Proposal, ResourceKind};
+use roster_engine::node::NodeError;
+use roster_model::{
+    AccessOperation, DEFAULT_NAMESPACE, MetadataOperation, Namespace, Proposal, ResourceKind,
+    ServiceKey,
+};
 
 use crate::{Ops, OpsError};
 
@@ -41,6 +45,19 @@ impl Ops {
                 || principal.may_read_some(ResourceKind::Configs, Some(id))
         });
         Ok(namespaces)
+    }
+
+    /// The changes that remove the services of a namespace that have no instances.
+    pub fn service_removals(&self, id: &str) -> Result<Vec<Proposal>, NodeError> {
+        let mut removals = Vec::new();
+        for service in self.unfiltered_views()?.services(Some(id)) {
+            let view = service.view();
+            if view.listed && view.instances == 0 {
+                let service = ServiceKey::clone(&service.key);
+                removals.push(Proposal::Metadata(MetadataOperation::Remove { service }));
+            }
+        }
+        Ok(removals)
     }
 
     /// The changes that end the permissions which name a namespace, so that they do not apply to a

@@ -446,6 +446,11 @@ fn a_rollback_without_a_revision_restores_the_previous_content() {
     run("config rollback a -g g").unwrap();
     assert_fails(run("config rollback a -g g"), "is rolled back already");
     assert_eq!(run("config get a -g g").unwrap(), "one");
+
+    // A pipeline publishes the bad content again.
+    set("two", "-g g");
+    run("config rollback a -g g").unwrap();
+    assert_eq!(run("config get a -g g").unwrap(), "one");
     set("two", "-g g");
 
     run("config delete a -g g").unwrap();

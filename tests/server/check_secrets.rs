@@ -27,8 +27,8 @@ struct Application {
 
 impl Application {
     async fn start() -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let port = listener.local_addr().unwrap().port();
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let port = listener.local_addr().expect("bound").port();
         let secrets = Arc::new(AtomicUsize::new(0));
         let counter = secrets.clone();
         let server = tokio::spawn(async move {
@@ -104,6 +104,12 @@ impl Scene {
         post_json(&self.node, "/roster/v1/services/check", token, &body).await
     }
 
+    async fn suspend_check(&self, token: &str) {
+        let body = json!({"service": "ledger", "checker": {"type": "tcp"}});
+        let status = post_json(&self.node, "/roster/v1/services/check", token, &body).await;
+        assert_eq!(status, 200);
+    }
+
     async fn get(&self, path: &str) -> Value {
         parsed(&read(&self.node, &format!("/roster/v1/{path}"), &self.admin).await)
     }
@@ -115,7 +121,7 @@ impl Scene {
     async fn becomes_healthy_without_the_secret(&self, application: &Application) {
         eventually("a probe passes", async || {
             let list = self.get("instances?service=ledger").await;
-            let mut instances = list["instances"].as_array().unwrap().iter();
+            let mut instances = list["instances"].as_array().expect("a list").iter();
             instances.any(|instance| {
                 instance["port"] == application.port
                     && instance["healthy"] == true
@@ -148,7 +154,8 @@ async fn an_application_user_cannot_direct_a_secret_to_a_new_address() {
     let findings = scene.get("doctor").await.to_string();
     assert!(findings.contains("secret-withheld") && findings.contains(&format!(":{}", new.port)));
 
-    // An admin who edits the check approves nobody by that.
+    // An admin who sets the check again approves nobody by that.
+    scene.suspend_check(&scene.team).await;
     assert_eq!(scene.set_check(&scene.admin, Value::Null).await, 200);
     assert_eq!(scene.recipients().await, only_known);
 
@@ -170,10 +177,7 @@ async fn whoever_supplies_a_secret_can_send_it_to_a_network() {
     let scene = Scene::new().await;
     let (first, later) = (Application::start().await, Application::start().await);
     scene.instance("POST", &first, &scene.team).await;
-    assert_eq!(
-        scene.set_check(&scene.team, json!(["127.0.0.1"])).await,
-        400
-    );
+    assert_eq!(scene.set_check(&scene.team, json!(["ledger"])).await, 400);
     assert_eq!(
         scene.set_check(&scene.team, json!(["127.0.0.0/24"])).await,
         200
@@ -182,4 +186,16 @@ async fn whoever_supplies_a_secret_can_send_it_to_a_network() {
     scene.instance("POST", &later, &scene.team).await;
     later.gets_the_secret().await;
     assert_eq!(scene.recipients().await, json!(["127.0.0.0/24"]));
+
+    // The team's choice does not hold for the secret of another user.
+    let checker = json!({"type": "http", "path": "/up", "headers": {"X-Token": "of-the-admin"}});
+    let body = json!({"service": "ledger", "checker": checker});
+    let status = post_json(
+        &scene.node,
+        "/roster/v1/services/check",
+        &scene.admin,
+        &body,
+    )
+    .await;
+    assert_eq!((status, scene.recipients().await), (200, json!([])));
 }

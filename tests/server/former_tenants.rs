@@ -55,7 +55,7 @@ impl Scene {
 
     async fn versions(&self, token: &str) -> Vec<Value> {
         let list = parsed(&read(&self.node, VERSIONS, token).await);
-        list["versions"].as_array().unwrap().clone()
+        list["versions"].as_array().expect("a list").clone()
     }
 }
 
@@ -72,7 +72,14 @@ async fn neither_team_reads_the_data_of_the_other() {
         let auditor = user(node, admin, "auditor", "sh*:*:*", "r").await;
         scene.remove_config().await;
         let old = scene.versions(&scene.old_team).await.remove(0);
+        let service = "/nacos/v2/ns/service?namespaceId=shop&serviceName=ledger";
+        done(node, "POST", service, admin).await;
         done(node, "DELETE", deletion, admin).await;
+        assert_ne!(
+            ask(node, "GET", service, admin, None).await.0,
+            200,
+            "{deletion}"
+        );
 
         // Clients need nobody to create the namespace again.
         let new_team = user(node, admin, "new", "shop:*:*", "rw").await;

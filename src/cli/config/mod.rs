@@ -364,11 +364,9 @@ impl ConfigArgs {
         };
 
         // Two people on call, or a retry, must not bring the bad content back.
-        let before_previous = earlier.find(|version| version.md5 != previous.md5);
-        if before_previous.is_some_and(|version| version.md5 == md5) {
+        if current.is_some_and(|entry| entry.version.by.message == ROLLBACK_MESSAGE) {
             let text = format!(
-                "{} is rolled back already: its last change restored an earlier content. To undo \
-                 that, add --revision {}",
+                "{} is rolled back already. To undo that rollback, add --revision {}",
                 self.data_id, previous.revision
             );
             return Err(CommandError::new(ErrorCode::Conflict, text).into());
@@ -613,6 +611,9 @@ async fn compare_versions(
     config.target.report(&diff, &format_diff(&diff))
 }
 
+/// The message of a rollback without one, by which the next rollback recognizes it.
+const ROLLBACK_MESSAGE: &str = "rollback";
+
 /// Runs `roster config rollback`: makes an earlier version the current one.
 async fn roll_back(
     config: &ConfigArgs,
@@ -632,7 +633,10 @@ async fn roll_back(
         config: config.reference(),
         revision,
         expected_md5,
-        message: change.message.as_str().into(),
+        message: match change.message.as_str() {
+            "" => ROLLBACK_MESSAGE.into(),
+            message => message.into(),
+        },
     };
     let awaited = config.prepare_wait(change).await?;
     let call = change

@@ -103,6 +103,7 @@ function describe(answer) {
   if (answer.drained && answer.unseenOrigins?.length) return `${texts.done} · ${texts.unseen} ${answer.unseenOrigins.join(", ")}`;
   if (answer.drained !== false || !("waiting" in answer)) return texts.done;
   const clients = answer.waiting.map(({ client, app }) => app || client);
+  if (answer.registeredInNacos) clients.push("Nacos");
   return `${texts.used} ${[...new Set([...clients, ...answer.unresponsiveNodes])].join(", ")}`;
 }
 

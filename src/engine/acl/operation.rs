@@ -229,7 +229,7 @@ operations! {
     /// Changes name and description of a namespace. It is not an error if the namespace does not
     /// exist.
     UpdateNamespace "updateNamespace" Admin, Audited;
-    /// Deletes a namespace, but not its services. If it is unused, the permissions that name it are
+    /// Deletes a namespace. If it is unused, its empty services and the permissions that name it are
     /// deleted too. It is not an error if the namespace does not exist.
     DeleteNamespace "deleteNamespace" Admin, Audited;
     /// Shows all switches of the server.

@@ -59,6 +59,7 @@ impl State {
             limits: command.limits,
             is_restore: command.is_restore,
             is_restricted: command.is_restricted,
+            is_copy: false,
             undo: Vec::new(),
             rejection: None,
         };
@@ -123,6 +124,8 @@ pub(super) struct Edit<'a> {
     pub(super) is_restore: bool,
     /// See [`Command::is_restricted`].
     pub(super) is_restricted: bool,
+    /// Whether the change is copied from an origin.
+    pub(super) is_copy: bool,
     /// Under limits: each changed key with the encoding of its earlier value, the oldest first.
     undo: Vec<(CommittedKey, Option<Bytes>)>,
     /// The limit that a value has exceeded. Then no further values are stored.

@@ -106,6 +106,7 @@ impl Edit<'_> {
         if change.is_some() && self.state.fingerprint(&key) != expected {
             return Outcome::Done;
         }
+        self.is_copy = true;
         match (change.map(|change| self.apply_proposal(change)), digest) {
             (Some(rejected @ Outcome::Rejected(_)), _) => return rejected,
             (_, Some(digest)) => self.put(CommittedValue::Copied(Box::new(key), digest)),

@@ -16,8 +16,8 @@ impl Edit<'_> {
         service: &ServiceKey,
         instance: &Instance,
     ) {
-        // A backup has recipients of its own.
-        if !self.is_restore {
+        // A backup has recipients of its own, and anybody may have registered in an origin.
+        if !self.is_restore && !self.is_copy {
             self.review_recipients(service, instance, SecretRecipients::insert);
         }
     }
@@ -71,16 +71,31 @@ impl Edit<'_> {
         recipients
     }
 
-    /// Keeps the stored recipients of a cluster, unless its new settings name others or have no
-    /// secrets.
+    /// Decides the recipients for the `new` settings of a cluster. Unless these name some, the edit
+    /// approves nobody, even if it suspends the check.
     pub(super) fn keep_recipients(
         &self,
         service: &ServiceKey,
         cluster: &CompactString,
         new: &mut ClusterMetadata,
     ) {
-        if new.secret_recipients.is_none() && new.checker.has_secrets() {
-            new.secret_recipients = self.cluster(service, cluster).secret_recipients;
+        match self.rules {
+            Rules::Format6 | Rules::Version5 => return,
+            Rules::Version6 => {}
         }
+        if let Some(named) = &mut new.secret_recipients {
+            named.is_provisional |= self.is_restricted;
+            return;
+        }
+
+        let stored = self.cluster(service, cluster);
+        let drops_secrets = stored.checker.has_secrets() && !new.checker.has_secrets();
+        new.secret_recipients = match stored.secret_recipients {
+            Some(kept) if kept.is_provisional && new.checker != stored.checker => {
+                Some(SecretRecipients::default())
+            }
+            None if drops_secrets => Some(self.registered_in(service, cluster)),
+            kept => kept,
+        };
     }
 }

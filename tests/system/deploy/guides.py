@@ -116,7 +116,7 @@ def read_to_closing_fence(numbered_lines):
 
 
 def read_guide(path):
-    """The text of a guide, with the reader's own peer secret and password in place of the examples."""
+    """The text of a guide, with the reader's own secret and password in place of the examples."""
     text = path.read_text().replace("change-me-to-the-generated-secret", "the-secret-of-the-reader")
     return text.replace("change-me", "password-of-the-reader")
 

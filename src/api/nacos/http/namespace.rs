@@ -223,8 +223,8 @@ fn update(call: &NacosCall<'_>, id: &Param, name: &Param) -> Result<NextStep, Na
     Ok(propose(NamespaceOperation::Update(namespace)))
 }
 
-/// Deletes the namespace in `namespaceId`. Its services and configs stay. The permissions that name
-/// it end with it, unless it is still in use.
+/// Deletes the namespace in `namespaceId`. If it is unused, its empty services and the permissions
+/// that name it go with it. Otherwise everything but its name stays.
 fn delete(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = call.checked(ID.name, call.single(ID.name, "String")?)?;
     let deletion = propose(NamespaceOperation::Delete(id.into()));
@@ -234,11 +234,14 @@ fn delete(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
     let id = id.to_owned();
     Ok(NextStep::Wait(Box::pin(async move {
         api.group.catch_up().await?;
-        let removals = api.permission_removals(&id);
+        if is_default(&id) {
+            return Ok(deletion);
+        }
+
+        let removals = [api.service_removals(&id)?, api.permission_removals(&id)].concat();
         if !removals.is_empty() && !api.is_namespace_in_use(&id).await? {
-            for removal in removals {
-                writer.apply(removal).await?;
-            }
+            // A service that has expired meanwhile, or has got an instance, is no error.
+            writer.apply_all(removals).await?;
         }
         Ok(deletion)
     })))
