@@ -23,8 +23,8 @@ use Meaning::{Free, Name, Reference};
 const NO_NAMES: &str = "_ambiguous_tag app containing description expected_md5 expected_status \
     failback_delay failure_threshold format grace gray_ips grpc_tls header http interval keep \
     limit max_instances max_requests_per_second message metadata overwrite port priority query \
-    read_only retain_missing services since skip_users success_threshold tags threshold timeout \
-    until waive words";
+    read_only retain_missing send_secrets_to services since skip_users success_threshold tags \
+    threshold timeout until waive words";
 
 /// All commands share these, so they are tried only once.
 const CONNECTION: [&str; 4] = ["server", "ca", "client_certificate", "client_key"];
