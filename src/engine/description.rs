@@ -240,6 +240,7 @@ impl Description {
             | CommittedKey::FormerConfig(..)
             | CommittedKey::AppliedConfig(_)
             | CommittedKey::SealedHistory(_)
+            | CommittedKey::OrphanedPermission(_)
             | CommittedKey::Switch(_)
             | CommittedKey::TokenKeys
             | CommittedKey::ExternalLogouts(_)

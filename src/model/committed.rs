@@ -91,6 +91,8 @@ pub enum CommittedValue {
     /// The config versions of this namespace that ended before this revision belong to a deleted
     /// namespace with the same id. Only admins may read them.
     SealedHistory(CompactString, u64),
+    /// Marks a permission that has outlived the deletion of its namespace, which was still in use.
+    OrphanedPermission(Permission),
 }
 
 /// The key of a [`CommittedValue`]. Keys of one kind and service sort next to each other.
@@ -146,6 +148,8 @@ pub enum CommittedKey {
     Maintenance(HostKey),
     /// The end of the sealed config history of a namespace, by its id.
     SealedHistory(CompactString),
+    /// The mark of a permission whose namespace was deleted.
+    OrphanedPermission(Permission),
 }
 
 /// A change of the state machine.
@@ -248,6 +252,9 @@ impl CommittedValue {
             CommittedValue::User(user) => CommittedKey::User(user.name.clone()),
             CommittedValue::RoleMember(member) => CommittedKey::RoleMember(member.clone()),
             CommittedValue::Permission(permission) => CommittedKey::Permission(permission.clone()),
+            CommittedValue::OrphanedPermission(permission) => {
+                CommittedKey::OrphanedPermission(permission.clone())
+            }
             CommittedValue::TokenKeys(_) => CommittedKey::TokenKeys,
             CommittedValue::ClusterVersion(_) => CommittedKey::ClusterVersion,
             CommittedValue::LastBackup(_) => CommittedKey::LastBackup,

@@ -116,8 +116,9 @@ pub(crate) async fn create(
         name,
         description: Some(description),
     };
-    let proposal = Proposal::Namespace(NamespaceOperation::Create(namespace));
-    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
+    let mut proposals = context.api.leftover_removals(&namespace.id).await?;
+    proposals.push(Proposal::Namespace(NamespaceOperation::Create(namespace)));
+    Ok(Prepared::proposing(context, proposals, CHANGED))
 }
 
 /// `DELETE /roster/v1/namespaces?id=`: removes an unused namespace without configs and instances,

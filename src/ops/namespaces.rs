@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
-use roster_auth::Principal;
+use roster_auth::{AuthError, Principal};
 use roster_engine::node::NodeError;
 use roster_model::{
     AccessOperation, DEFAULT_NAMESPACE, MetadataOperation, Namespace, Proposal, ResourceKind,
@@ -45,6 +45,27 @@ impl Ops {
                 || principal.may_read_some(ResourceKind::Configs, Some(id))
         });
         Ok(namespaces)
+    }
+
+    /// The changes that must precede the creation of a namespace. If an earlier one with its id was
+    /// deleted while in use, and is unused by now, they remove what its team has left behind.
+    pub async fn leftover_removals(&self, id: &str) -> Result<Vec<Proposal>, OpsError> {
+        let orphaned = self
+            .group
+            .state()
+            .map_err(AuthError::from)?
+            .orphaned_permissions(id);
+        if orphaned.is_empty() || self.has_namespace(id)? || self.is_namespace_in_use(id).await? {
+            return Ok(Vec::new());
+        }
+
+        let mut removals = self.service_removals(id)?;
+        for permission in orphaned {
+            removals.push(Proposal::Access(AccessOperation::RemovePermission(
+                permission,
+            )));
+        }
+        Ok(removals)
     }
 
     /// The changes that remove the services of a namespace that have no instances.

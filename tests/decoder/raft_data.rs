@@ -543,6 +543,9 @@ fn things() -> Vec<CommittedValue> {
             ..ClusterMetadata::default()
         },
     });
+    things.push(CommittedValue::OrphanedPermission(
+        roster_model::Permission::default(),
+    ));
     things
 }
 

@@ -159,15 +159,31 @@ async fn what_is_left_of_an_earlier_deletion_is_closed_too() {
     done(node, "DELETE", NACOS_DELETE, admin).await;
     scene.remove_config().await;
 
+    let new_team = user(node, admin, "new", "shop:*:*", "rw").await;
     scene.create_namespace().await;
-    assert_eq!(
-        ask(node, "GET", VERSIONS, &scene.old_team, None).await.0,
-        404
-    );
+    assert_eq!(ask(node, "GET", VERSIONS, &new_team, None).await.0, 404);
+    assert_eq!(scene.read_status(&scene.old_team).await, 403);
 
     done(node, "DELETE", NATIVE_DELETE, admin).await;
     let forgotten = user(node, admin, "forgotten", "shop:*:*", "r").await;
     done(node, "DELETE", NATIVE_DELETE, admin).await;
     assert_eq!(scene.read_status(&forgotten).await, 403);
     assert_eq!(ask(node, "DELETE", NATIVE_DELETE, admin, None).await.0, 404);
+}
+
+#[tokio::test]
+async fn the_nacos_api_ends_old_permissions_too_but_not_those_of_a_namespace_that_was_resumed() {
+    const NACOS_CREATE: &str =
+        "/nacos/v1/console/namespaces?customNamespaceId=shop&namespaceName=shop";
+    let scene = Scene::new().await;
+    let Scene { node, admin, .. } = &scene;
+
+    done(node, "DELETE", NACOS_DELETE, admin).await;
+    done(node, "POST", NACOS_CREATE, admin).await;
+    assert_eq!(scene.read_status(&scene.old_team).await, 200);
+
+    done(node, "DELETE", NACOS_DELETE, admin).await;
+    scene.remove_config().await;
+    done(node, "POST", NACOS_CREATE, admin).await;
+    assert_eq!(scene.read_status(&scene.old_team).await, 403);
 }

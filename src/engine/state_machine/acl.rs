@@ -2,12 +2,37 @@
 
 use compact_str::CompactString;
 use roster_model::{
-    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, Logouts, Millis,
-    OldPassword, Outcome, Permission, RegistryError, Revocation, RoleMember, TokenId, TokenKeys,
-    User, limits,
+    ADMIN_ROLE, AccessError, AccessOperation, CommittedKey, CommittedValue, DEFAULT_NAMESPACE,
+    Logouts, Millis, OldPassword, Outcome, Permission, RegistryError, Revocation, RoleMember,
+    TokenId, TokenKeys, User, limits,
 };
 
-use crate::state_machine::apply::Edit;
+use crate::state_machine::{State, apply::Edit, rules::Rules};
+
+impl State {
+    /// The permissions that have outlived the deletion of this namespace.
+    pub fn orphaned_permissions(&self, namespace: &str) -> Vec<Permission> {
+        self.permissions_naming(namespace, CommittedKey::OrphanedPermission)
+    }
+
+    /// The permissions in the keys of one `kind` that name a namespace without a wildcard.
+    fn permissions_naming(
+        &self,
+        namespace: &str,
+        kind: fn(Permission) -> CommittedKey,
+    ) -> Vec<Permission> {
+        let mut named = Vec::new();
+        for key in self.keys_of_kind_from(kind(Permission::default())) {
+            if let CommittedKey::Permission(permission)
+            | CommittedKey::OrphanedPermission(permission) = key
+                && permission.resource.namespace() == Some(namespace)
+            {
+                named.push(permission.clone());
+            }
+        }
+        named
+    }
+}
 
 impl Edit<'_> {
     /// Applies a change of users, roles, permissions or token keys. An error becomes a rejection.
@@ -87,6 +112,7 @@ impl Edit<'_> {
                 self.add_permission(permission)?;
             }
             AccessOperation::RemovePermission(permission) => {
+                self.remove(CommittedKey::OrphanedPermission(permission.clone()));
                 self.remove(CommittedKey::Permission(permission));
             }
 
@@ -106,8 +132,31 @@ impl Edit<'_> {
     /// Stores a permission, unless there are too many.
     fn add_permission(&mut self, permission: Permission) -> Result<(), AccessError> {
         self.require_room(CommittedKey::Permission(Permission::default()))?;
+        self.remove(CommittedKey::OrphanedPermission(permission.clone()));
         self.put(CommittedValue::Permission(permission));
         Ok(())
+    }
+
+    /// Marks the permissions that still name a namespace when it is deleted.
+    pub(super) fn orphan_permissions(&mut self, namespace: &str) {
+        match self.rules {
+            Rules::Format6 | Rules::Version5 => return,
+            Rules::Version6 if namespace == DEFAULT_NAMESPACE => return,
+            Rules::Version6 => {}
+        }
+        for permission in self
+            .state
+            .permissions_naming(namespace, CommittedKey::Permission)
+        {
+            self.put(CommittedValue::OrphanedPermission(permission));
+        }
+    }
+
+    /// Removes these marks, because the namespace is created again.
+    pub(super) fn adopt_permissions(&mut self, namespace: &str) {
+        for permission in self.state.orphaned_permissions(namespace) {
+            self.remove(CommittedKey::OrphanedPermission(permission));
+        }
     }
 
     /// Adds a user. Fails if the name is taken or there are too many users.
@@ -358,10 +407,7 @@ mod tests {
     use roster_model::{ClusterVersion, Proposal, ProposalId};
 
     use super::*;
-    use crate::{
-        state_machine::{EntryFormat, State},
-        test_support::StandaloneMachine,
-    };
+    use crate::{state_machine::EntryFormat, test_support::StandaloneMachine};
 
     fn user(name: &str) -> User {
         User::new(name, "hash")

@@ -428,6 +428,7 @@ impl Edit<'_> {
                     return Outcome::Rejected(RegistryError::TooManyNamespaces(limits::NAMESPACES));
                 }
                 self.seal_history(&namespace.id);
+                self.adopt_permissions(&namespace.id);
                 self.put(CommittedValue::Namespace(namespace));
             }
             NamespaceOperation::Update(namespace) => {
@@ -439,6 +440,7 @@ impl Edit<'_> {
             NamespaceOperation::Delete(id) => {
                 self.forget_removed_configs(&id);
                 self.seal_history(&id);
+                self.orphan_permissions(&id);
                 self.remove(CommittedKey::Namespace(id));
             }
         }

@@ -70,6 +70,7 @@ impl<'a> Account<'a> {
             | CommittedKey::User(_)
             | CommittedKey::RoleMember(_)
             | CommittedKey::Permission(_)
+            | CommittedKey::OrphanedPermission(_)
             | CommittedKey::Revocation(_)
             | CommittedKey::TokenKeys
             | CommittedKey::ClusterVersion
@@ -129,6 +130,7 @@ pub(super) fn charge(value: &CommittedValue, key_bytes: usize, value_bytes: usiz
         | CommittedValue::User(_)
         | CommittedValue::RoleMember(_)
         | CommittedValue::Permission(_)
+        | CommittedValue::OrphanedPermission(_)
         | CommittedValue::TokenKeys(_)
         | CommittedValue::ClusterVersion(_)
         | CommittedValue::LastBackup(_)
@@ -251,6 +253,7 @@ pub(super) fn check_size(value: &CommittedValue, value_bytes: usize) -> Result<(
         | CommittedValue::User(_)
         | CommittedValue::RoleMember(_)
         | CommittedValue::Permission(_)
+        | CommittedValue::OrphanedPermission(_)
         | CommittedValue::Drained { .. }
         | CommittedValue::Maintenance(_)
         | CommittedValue::ClusterVersion(_)

@@ -207,7 +207,15 @@ fn create(call: &NacosCall<'_>, id: &str) -> Result<NextStep, NacosError> {
         name: name.into(),
         description: description(call)?,
     };
-    Ok(propose(NamespaceOperation::Create(namespace)))
+
+    call.context.authorize(AccessTarget::Server)?;
+    let (api, writer) = (call.context.api.clone(), call.context.writer().clone());
+    Ok(NextStep::Wait(Box::pin(async move {
+        writer
+            .apply_all(api.leftover_removals(&namespace.id).await?)
+            .await?;
+        Ok(propose(NamespaceOperation::Create(namespace)))
+    })))
 }
 
 /// Sets the display name and the description of a namespace. `id` and `name` are the parameters

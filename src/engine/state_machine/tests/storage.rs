@@ -283,7 +283,9 @@ impl Kind {
             CommittedValue::Switch(_) => Self::Switch,
             CommittedValue::User(_) => Self::User,
             CommittedValue::RoleMember(_) => Self::RoleMember,
-            CommittedValue::Permission(_) => Self::Permission,
+            CommittedValue::Permission(_) | CommittedValue::OrphanedPermission(_) => {
+                Self::Permission
+            }
             CommittedValue::TokenKeys(_) => Self::TokenKeys,
             CommittedValue::Config(_) => Self::Config,
             CommittedValue::FormerConfig(_) | CommittedValue::SealedHistory(..) => {
