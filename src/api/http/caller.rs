@@ -1,7 +1,7 @@
 //! What the headers of a request say about its sender: address, user agent and credentials.
 
 use std::{
-    net::{IpAddr, Ipv4Addr},
+    net::{IpAddr, Ipv4Addr, SocketAddr},
     time::Duration,
 };
 
@@ -52,7 +52,7 @@ impl ClientAddress {
         // because that one may have made up the entries before it.
         for hop in hops.rev() {
             let hop = str::from_utf8(hop).unwrap_or_default();
-            let Ok(ip) = hop.trim().parse::<IpAddr>() else {
+            let Some(ip) = ip_of_hop(hop.trim()) else {
                 break;
             };
             client = Self(ip.to_canonical());
@@ -74,6 +74,14 @@ impl ClientAddress {
         extensions
             .get::<Self>()
             .map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.0)
+    }
+}
+
+/// The IP address in an entry of `X-Forwarded-For`. Some proxies add the port, or brackets.
+fn ip_of_hop(hop: &str) -> Option<IpAddr> {
+    match hop.parse::<SocketAddr>() {
+        Ok(with_port) => Some(with_port.ip()),
+        Err(_) => hop.trim_matches(['[', ']']).parse().ok(),
     }
 }
 
@@ -360,6 +368,14 @@ mod tests {
                 "10.2.2.2",
             ),
             ("10.0.0.9", &[(forwarded, "10.1.1.1, unknown")], "10.0.0.9"),
+            (
+                "10.0.0.9",
+                &[(forwarded, "10.1.1.1:4711, 10.0.0.8:80")],
+                "10.1.1.1",
+            ),
+            ("10.0.0.9", &[(forwarded, "[fd00::1]:4711")], "fd00::1"),
+            ("10.0.0.9", &[(forwarded, "[fd00::1]")], "fd00::1"),
+            ("10.0.0.9", &[(forwarded, "fd00::1:80")], "fd00::1:80"),
             ("::ffff:10.0.0.9", &[(real, "10.3.3.3")], "10.3.3.3"),
         ] {
             let found = ClientAddress::resolve(
