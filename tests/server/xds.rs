@@ -296,3 +296,16 @@ async fn the_streams_of_a_caller_share_its_memory_budget() {
     }
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_new_stream_may_begin_with_the_nonce_of_an_old_one() {
+    let node = EmbeddedNode::start().await;
+    register(&node, 80, "").await;
+
+    let mut stream = Stream::open(&node, None).await.expect("open");
+    stream.nonce = "17".into();
+    assert_eq!(stream.find("orders").await, [80]);
+    stream.ask(LISTENER, &["orders"], "16");
+    assert_eq!(stream.next().await.type_url, LISTENER);
+    node.stop().await;
+}

@@ -335,7 +335,10 @@ impl XdsClient {
                 error,
                 "an xDS client rejected resources; it keeps the old ones"
             );
-        } else if let (Some(ResourceType::Endpoints), Ok(number)) = (kind, nonce.parse()) {
+        } else if let (Some(ResourceType::Endpoints), Ok(number)) = (kind, nonce.parse())
+            // A higher nonce is from the client's earlier stream, and confirms nothing.
+            && number <= self.subscription(ResourceType::Endpoints).last_nonce
+        {
             self.reader.acked(number);
         }
         kind

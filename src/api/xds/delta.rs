@@ -31,7 +31,7 @@ impl XdsVariant for DeltaState {
         let allows_wildcard = kind != ResourceType::Endpoints;
 
         // A first request without names is a wildcard subscription.
-        let is_first = subscription.last_nonce == 0 && request.response_nonce.is_empty();
+        let is_first = subscription.last_nonce == 0;
         let names_nothing = request.resource_names_subscribe.is_empty()
             && request.resource_names_unsubscribe.is_empty();
         if is_first {

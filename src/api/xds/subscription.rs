@@ -50,8 +50,8 @@ pub struct TooManyNamesError;
 
 impl XdsSubscription {
     /// Replaces the subscribed names by those of a state-of-the-world request, and marks new ones
-    /// as due. The request is ignored unless its `nonce` is that of the last response, or empty as
-    /// in a first request. A first request without names subscribes to everything, except for
+    /// as due. The request is ignored unless its `nonce` is that of the last response, or it is a
+    /// first request. A first request without names subscribes to everything, except for
     /// endpoints.
     pub fn set(
         &mut self,
@@ -59,7 +59,8 @@ impl XdsSubscription {
         nonce: &str,
         names: Vec<String>,
     ) -> Result<(), TooManyNamesError> {
-        let is_first = nonce.is_empty();
+        // Some clients begin a new stream with the last nonce of their old one.
+        let is_first = nonce.is_empty() || self.last_nonce == 0;
         let is_stale = !is_first && nonce != self.last_nonce.to_string();
         if is_stale {
             // The request crossed a newer response, which the client will answer too.
