@@ -5,14 +5,17 @@ use std::{sync::Arc, time::Duration};
 use thiserror::Error;
 use tokio_rustls::rustls::{
     self, CertificateError, ClientConfig, RootCertStore, ServerConfig,
-    client::Resumption,
+    client::{Resumption, WebPkiServerVerifier},
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime},
     server::{NoServerSessionStorage, WebPkiClientVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
 use webpki::EndEntityCert;
 
-use crate::tls::provider;
+use crate::tls::{
+    advice::{AdvisingVerifier, with_advice},
+    provider,
+};
 
 /// The protocols that a server offers (ALPN). Clients that could use both get HTTP/1.1, as they do
 /// without TLS. gRPC clients only ask for `h2`.
@@ -38,7 +41,7 @@ impl TlsCredentials {
         key: PrivateKeyDer<'static>,
         client_ca: Option<RootCertStore>,
     ) -> Result<Self, rustls::Error> {
-        let certified = CertifiedKey::from_der(chain, key, &provider())?;
+        let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(with_advice)?;
         let expires = expiry(certified.end_entity_cert()?)?;
         Ok(Self {
             certified: Arc::new(certified),
@@ -131,7 +134,7 @@ impl TlsCredentials {
                 CertificateError::Expired | CertificateError::ExpiredContext { .. },
             ))
             | Ok(_) => Ok(()),
-            Err(error) => Err(error.into()),
+            Err(error) => Err(with_advice(error).into()),
         }
     }
 }
@@ -177,7 +180,17 @@ pub fn client(
 ) -> Result<ClientConfig, rustls::Error> {
     let builder =
         ClientConfig::builder_with_provider(provider()).with_safe_default_protocol_versions()?;
-    let builder = builder.with_root_certificates(roots);
+    let builder = if roots.is_empty() {
+        builder.with_root_certificates(roots)
+    } else {
+        let verifier = WebPkiServerVerifier::builder_with_provider(roots.into(), provider())
+            .build()
+            .map_err(|error| rustls::Error::General(error.to_string()))?;
+        let verifier = Arc::new(AdvisingVerifier(verifier));
+        builder
+            .dangerous()
+            .with_custom_certificate_verifier(verifier)
+    };
     Ok(match own {
         None => builder.with_no_client_auth(),
         Some(own) => builder

@@ -11,7 +11,7 @@ use tokio_rustls::rustls::{
     pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject},
 };
 
-use crate::tls::{NodeCertificateError, TlsCredentials};
+use crate::tls::{NodeCertificateError, TlsCredentials, advice::SUPPORTED_KEYS, provider};
 
 /// The PEM files of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -55,6 +55,9 @@ pub enum TlsError {
          without a password"
     )]
     NoKey(PathBuf),
+    /// rustls cannot sign with this kind of key.
+    #[error("the private key in {0} is not supported; it must be {SUPPORTED_KEYS}")]
+    UnsupportedKey(PathBuf),
     /// The key belongs to another certificate.
     #[error("the private key in {key} does not belong to the certificate in {certificate}")]
     Mismatch {
@@ -122,6 +125,13 @@ impl TlsFiles {
         let chain = certificates(&self.certificate, &content.certificate)?;
         let key = PrivateKeyDer::from_pem_slice(&content.key)
             .map_err(|_| TlsError::NoKey(self.key.clone()))?;
+        if provider()
+            .key_provider
+            .load_private_key(key.clone_key())
+            .is_err()
+        {
+            return Err(TlsError::UnsupportedKey(self.key.clone()));
+        }
         let client_ca = match (&self.client_ca, &content.client_ca) {
             (Some(path), Some(pem)) => Some(roots_in(path, pem)?),
             _ => None,

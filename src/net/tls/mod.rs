@@ -2,6 +2,7 @@
 //!
 //! This module has no sockets. So every port of a node can use the same certificate.
 
+mod advice;
 mod anonymous;
 mod args;
 mod credentials;
