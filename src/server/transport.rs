@@ -51,8 +51,9 @@ use roster_settings::ServerSettings;
 /// How long a connection stays open after its streams were ended, so that the client receives the
 /// end.
 const LINGER: Duration = Duration::from_secs(1);
-/// Limit for the headers of an HTTP/2 request, in bytes. Nacos has the same.
-const HEADER_BYTES: u32 = 8 * 1024;
+/// Limit for the headers of an HTTP/2 request, in bytes. A token of Microsoft Entra ID with its
+/// maximum of 200 groups has about 12 KiB.
+const HEADER_BYTES: u32 = 16 * 1024;
 /// Limit for the request line and the headers of an HTTP/1.1 request, in bytes. Some clients write
 /// a whole list of instances into the query.
 const HEAD_BYTES: usize = 64 * 1024;

@@ -20,6 +20,7 @@ mod console;
 mod context;
 mod copies;
 mod cors;
+mod device_login;
 mod dns;
 mod drain;
 mod explain;

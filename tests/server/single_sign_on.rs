@@ -504,3 +504,33 @@ async fn roster_login_keeps_a_token_in_a_private_file_for_one_address_until_the_
     fails(&server, "user list", "", "Run `roster login` again").await;
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_token_may_have_200_groups_and_the_overflow_of_more_is_explained() {
+    let issuer = Issuer::start().await;
+    let (node, _) = start(&issuer).await;
+    let provider = issuer.token("orders-job", "shop-team");
+    assert_eq!(verdict(&node, &provider).await.0, 200);
+    let register = "/nacos/v1/ns/instance?serviceName=orders&ip=127.0.0.1&port=80";
+    done(&node, "POST", register, &provider).await;
+
+    let mut claims = issuer.claims("ann", "shop-team");
+    let groups = claims["groups"].as_array_mut().expect("a list");
+    groups.extend((1..200).map(|number| json!(format!("{number:036}"))));
+    claims["other"] = "x".repeat(1_000).into();
+    let token = issuer.sign(&claims);
+    assert!(token.len() > 11 * 1024);
+    let mut stream = crate::xds::Stream::open(&node, Some(&token))
+        .await
+        .expect("open");
+    assert_eq!(stream.find("orders").await, [80]);
+
+    claims.as_object_mut().expect("an object").remove("groups");
+    claims["_claim_names"] = json!({"groups": "src1"});
+    let (status, why) = verdict(&node, &issuer.sign(&claims)).await;
+    assert!(
+        status == 403 && why.contains("more than 200 groups"),
+        "{why}"
+    );
+    node.stop().await;
+}

@@ -226,6 +226,9 @@ impl OidcProvider {
                 display_name: display_name(claims),
                 claim: self.settings.roles_claim.clone(),
                 values: self.roles_claim(claims).map(show_claim),
+                is_distributed: claims
+                    .get("_claim_names")
+                    .is_some_and(|names| names.get(&self.settings.roles_claim).is_some()),
             })));
         }
 

@@ -382,17 +382,34 @@ impl Authorizer {
             let url = endpoint(metadata.endpoints.device_authorization_endpoint.as_ref())?;
             let client = client.set_device_authorization_url(DeviceAuthorizationUrl::from_url(url));
 
+            let has_secret = provider.settings.client_secret.is_some();
             // RFC 8628 has no PKCE, but Keycloak demands it here too if the client must use it.
             // Other providers must ignore parameters that they do not know.
             let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-            let begun: DeviceAuthorization = client
-                .exchange_device_code()
-                .add_scopes(provider.scopes())
-                .add_extra_param("code_challenge", challenge.as_str())
-                .add_extra_param("code_challenge_method", challenge.method().as_str())
-                .request_async(&provider.http)
-                .await
-                .map_err(|error| self.reject_sign_in(to_oidc_error(error), sender))?;
+            let request = async |auth_type: AuthType| {
+                // The library puts the id into the form only if the secret goes there too.
+                let needs_id = matches!(auth_type, AuthType::BasicAuth) && has_secret;
+                let client = client.clone().set_auth_type(auth_type);
+                let mut request = client
+                    .exchange_device_code()
+                    .add_scopes(provider.scopes())
+                    .add_extra_param("code_challenge", challenge.as_str())
+                    .add_extra_param("code_challenge_method", challenge.method().as_str());
+                if needs_id {
+                    request = request.add_extra_param("client_id", &provider.settings.client_id);
+                }
+                request.request_async(&provider.http).await
+            };
+
+            // Dex reads the secret only from the form, and checks it only after the person has
+            // signed in. Providers that bind a client to HTTP Basic say so at once.
+            let begun: Result<DeviceAuthorization, _> = match request(AuthType::RequestBody).await {
+                Err(RequestTokenError::ServerResponse(_)) if has_secret => {
+                    request(AuthType::BasicAuth).await
+                }
+                begun => begun,
+            };
+            let begun = begun.map_err(|error| self.reject_sign_in(to_oidc_error(error), sender))?;
 
             let device_code = begun.device_code().secret();
             let code = format!("{device_code}{VERIFIER_SEPARATOR}{}", verifier.secret());

@@ -179,6 +179,8 @@ pub struct UnmappedClaim {
     claim: String,
     /// Its values as JSON, cut if they are long. `None` if the token lacks the claim.
     values: Option<String>,
+    /// Whether the token only says where the claim can be fetched (OpenID Connect Core, 5.6.2).
+    is_distributed: bool,
 }
 
 impl UnmappedClaim {
@@ -187,6 +189,7 @@ impl UnmappedClaim {
         let claim = &self.claim;
         match &self.values {
             Some(values) => phrase!(language, "oidc-no-role", name, claim, values),
+            None if self.is_distributed => phrase!(language, "oidc-distributed-claim", name, claim),
             None => phrase!(language, "oidc-no-roles-claim", name, claim),
         }
     }

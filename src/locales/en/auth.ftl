@@ -24,4 +24,5 @@ oidc-invalid-claim = token invalid! Its claim { $claim } is missing or wrong.
 oidc-wrong-state = This sign-in timed out, or was started in another browser (wrong state). Sign in again.
 oidc-wrong-nonce = The provider's token belongs to another sign-in (wrong nonce). Sign in again.
 oidc-no-role = { $name } has no role in Roster. Its claim { $claim } has { $values }. Ask an admin to map one of these values in oidc_roles.
+oidc-distributed-claim = { $name } has no role in Roster. The provider has left the claim { $claim } out of the token, as Microsoft Entra ID does for more than 200 groups. Ask an admin to have it send only the groups that are assigned to the application, or to use app roles.
 oidc-no-roles-claim = { $name } has no role in Roster. The provider has sent no claim { $claim }. Ask an admin to check its groups there, and oidc_roles_claim.

@@ -24,4 +24,5 @@ oidc-invalid-claim = 令牌无效：声明 { $claim } 缺失或有误。
 oidc-wrong-state = 此次登录不是由这个浏览器发起的，或者已经超时（state 不匹配）。请重新登录。
 oidc-wrong-nonce = 身份提供方的令牌属于另一次登录（nonce 不匹配）。请重新登录。
 oidc-no-role = { $name } 在 Roster 中没有角色。它的声明 { $claim } 的值是 { $values }。请让管理员在 oidc_roles 中映射其中一个值。
+oidc-distributed-claim = { $name } 在 Roster 中没有角色。身份提供方没有把声明 { $claim } 放入令牌，例如 Microsoft Entra ID 在用户属于 200 个以上的组时就会这样。请让管理员将其配置为只发送分配给该应用的组，或改用应用角色。
 oidc-no-roles-claim = { $name } 在 Roster 中没有角色。身份提供方没有发送声明 { $claim }。请让管理员检查它所在的组以及 oidc_roles_claim。

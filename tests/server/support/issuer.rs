@@ -38,6 +38,11 @@ fn new_key() -> Ed25519KeyPair {
 
 impl Issuer {
     pub async fn start() -> Self {
+        Self::start_with(Router::new()).await
+    }
+
+    /// A provider with further routes, such as `/device`.
+    pub async fn start_with(routes: Router) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         let state = Arc::new(Mutex::new(IssuerState {
@@ -52,6 +57,8 @@ impl Issuer {
             let document = json!({
                 "issuer": issuer,
                 "jwks_uri": format!("{issuer}/keys"),
+                "token_endpoint": format!("{issuer}/token"),
+                "device_authorization_endpoint": format!("{issuer}/device"),
                 "keys": [{"kty": "new"}, key],
             });
             std::future::ready(if *is_down {
@@ -61,7 +68,7 @@ impl Issuer {
             })
         });
         let mut server = JoinSet::new();
-        let service = TowerToHyperService::new(Router::new().fallback(document));
+        let service = TowerToHyperService::new(routes.fallback(document));
         server.spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 tokio::spawn(
