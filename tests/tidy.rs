@@ -1,6 +1,6 @@
 //! Finds defects that the compiler and Clippy cannot see: missing translations and icons, stale
-//! paths in the documentation, handlers that read without authorization, and tests that would fail
-//! on macOS.
+//! paths in the documentation, handlers that read without authorization, input that is not decoded,
+//! and tests that would fail on macOS.
 //!
 //! `rules_notice_what_they_forbid` shows that the rules can fail.
 
@@ -55,6 +55,81 @@ fn the_deterministic_crates_have_the_same_clippy_rules() {
             assert!(rules.contains(quoted), "the engine may use {quoted}");
         }
     }
+}
+
+/// The calls in product code that read a file, the standard input or a secret variable directly.
+fn direct_reads(file: &str) -> Vec<&'static str> {
+    let product = file.split("#[cfg(test)]\nmod tests {").next();
+    let code: String = product.unwrap_or_default().split_whitespace().collect();
+    let mut calls = vec![
+        "fs::read(",
+        "fs::read_to_string(",
+        "durable::read(",
+        "File::open(",
+        "_pem_file(",
+        "pem_file_iter(",
+        "stdin()",
+    ];
+    calls.retain(|call| code.replace("stdin().is_terminal()", "").contains(call));
+
+    let mut variables = code.split("env::var").skip(1);
+    if variables.any(|rest| {
+        let name = rest.split(')').next().unwrap_or_default();
+        ["PASSWORD", "SECRET", "LOGIN", "TOKEN", "KEY"]
+            .iter()
+            .any(|word| name.contains(word))
+    }) {
+        calls.push("env::var(");
+    }
+    calls
+}
+
+/// Clippy could forbid these calls, but then each test that reads a file would need an exception.
+#[test]
+fn input_from_people_goes_through_one_module() {
+    // Besides that module, these read only what Roster or the kernel has written, or a yes or no.
+    let exceptions = [
+        "platform/input.rs",
+        "platform/durable.rs",
+        "auth/admin_reset.rs",
+        "auth/audit.rs",
+        "auth/oidc/cache.rs",
+        "chaos/checker.rs",
+        "chaos/deployed/commands.rs",
+        "cli/backup.rs",
+        "cli/dev/directory.rs",
+        "cli/dev/mod.rs",
+        "cli/login.rs",
+        "cli/plan.rs",
+        "cluster/raft/integrity/quarantine.rs",
+        "cluster/raft/members/identity.rs",
+        "cluster/raft/state/version.rs",
+        "ops/recorder/segments.rs",
+        "runtime/clock_ceiling.rs",
+        "runtime/journal.rs",
+        "runtime/metrics/cgroup.rs",
+        "runtime/node_id.rs",
+        "server/command.rs",
+        "server/nacos_image.rs",
+        "store/files.rs",
+        "store/salvage.rs",
+        "store/snapshots.rs",
+    ];
+
+    let mut bypasses = Vec::new();
+    for (path, text) in sources("src") {
+        let mut parts = path.iter().rev().take_while(|part| *part != "src");
+        let is_test = parts.any(|part| part == "tests" || part == "tests.rs");
+        let calls = direct_reads(&text);
+        if !is_test && !calls.is_empty() && !exceptions.iter().any(|file| path.ends_with(file)) {
+            bypasses.push(format!("{}: {calls:?}", path.display()));
+        }
+    }
+    assert!(
+        bypasses.is_empty(),
+        "read what people supply with roster_platform::input:\n{}",
+        bypasses.join("\n")
+    );
 }
 
 /// Clippy's rules apply to whole crates, and DNS, xDS and gRPC need `Runtime::reader` in the crate
@@ -416,6 +491,10 @@ fn tests_that_need_linux_say_so() {
 
 #[test]
 fn rules_notice_what_they_forbid() {
+    assert_eq!(
+        direct_reads("fs::read(a); stdin().is_terminal(); env::var(\"A_SECRET\")"),
+        ["fs::read(", "env::var("]
+    );
     assert_eq!(
         code_lines("a\n```sh on n1\nb  # c\nd#e\n```\nf\n```text\ng ─> h\n```"),
         ["b", "d#e"]

@@ -205,7 +205,7 @@ impl BenchSession {
     /// `ROSTER_ADMIN_PASSWORD`), and stores the token for later connections to all nodes. Does
     /// nothing without credentials.
     pub async fn log_in(&mut self) -> Result<()> {
-        let Some((user, password)) = login_of_commands() else {
+        let Some((user, password)) = login_of_commands()? else {
             return Ok(());
         };
         let answer = HttpCaller::new(self, 0)

@@ -15,11 +15,14 @@ use rcgen::{
     Issuer, KeyPair, KeyUsagePurpose,
 };
 use roster_net::tls::NODE_NAME;
-use roster_platform::durable;
+use roster_platform::input::SMALL_FILE_BYTES;
 use roster_process::terminal::print;
 use tokio_rustls::rustls::pki_types::{CertificateDer, ServerName, UnixTime, pem::PemObject};
 
-use crate::new_file::{FileAccess, NewFile};
+use crate::{
+    new_file::{FileAccess, NewFile},
+    read_if_exists,
+};
 
 const CA_CERTIFICATE: &str = "ca.pem";
 const CA_KEY: &str = "ca.key";
@@ -182,8 +185,8 @@ fn plan_files(args: &CertArgs) -> anyhow::Result<Vec<PlannedFile>> {
 fn load_authority(dir: &Path) -> anyhow::Result<Option<CertificateAuthority>> {
     let certificate_path = dir.join(CA_CERTIFICATE);
     let key_path = dir.join(CA_KEY);
-    let certificate_pem = read_if_exists(&certificate_path)?;
-    let key_pem = read_if_exists(&key_path)?;
+    let certificate_pem = read_if_exists(&certificate_path, SMALL_FILE_BYTES)?;
+    let key_pem = read_if_exists(&key_path, SMALL_FILE_BYTES)?;
     if certificate_pem.is_none() && key_pem.is_none() {
         return Ok(None);
     }
@@ -202,18 +205,14 @@ fn load_authority(dir: &Path) -> anyhow::Result<Option<CertificateAuthority>> {
         );
     };
 
-    let key = KeyPair::from_pem(&String::from_utf8_lossy(&key_pem))
+    let key = KeyPair::from_pem(&key_pem)
         .with_context(|| format!("{} has no usable key", key_path.display()))?;
-    let certificate = CertificateDer::from_pem_slice(&certificate_pem)
+    let certificate = CertificateDer::from_pem_slice(certificate_pem.as_bytes())
         .with_context(|| format!("{} has no certificate", certificate_path.display()))?;
     Ok(Some(CertificateAuthority {
         certificate,
         issuer: Issuer::new(ca_params(&key), key),
     }))
-}
-
-fn read_if_exists(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
-    durable::read(path).with_context(|| format!("cannot read {}", path.display()))
 }
 
 /// Generates a CA, and adds its files in `dir` to `files`.

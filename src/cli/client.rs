@@ -170,7 +170,7 @@ fn rejection_error(status: StatusCode, body: &[u8]) -> anyhow::Error {
 /// advises on `ROSTER_LOGIN`, because the node's own text is meant for applications.
 pub(super) fn rejected(rejection: ErrorResponse) -> anyhow::Error {
     let message = &rejection.message;
-    let login = login_of_commands();
+    let login = login_of_commands().unwrap_or_default();
     let has_login_variable = login.is_some();
     let text = match rejection.reason {
         ErrorCode::NotLoggedIn => advise_on_login(login).to_owned(),

@@ -61,7 +61,7 @@ mod watch;
 mod wrong_names;
 mod xds;
 
-use std::{process::ExitCode, time::Duration};
+use std::{path::Path, process::ExitCode, time::Duration};
 
 use clap::{ArgMatches, Args, Subcommand};
 use compact_str::CompactString;
@@ -262,6 +262,17 @@ fn printable(text: &str) -> String {
         }
     }
     escaped
+}
+
+/// Reads a text file that may have `max_bytes`. `None` if it does not exist.
+fn read_if_exists(file: &Path, max_bytes: usize) -> anyhow::Result<Option<String>> {
+    use std::io::ErrorKind::{NotADirectory, NotFound};
+
+    match roster_platform::input::read_text(file, max_bytes) {
+        Ok(text) => Ok(Some(text.content)),
+        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
+        Err(error) => Err(anyhow::anyhow!("cannot read {}: {error}", file.display())),
+    }
 }
 
 /// Converts a duration to the unit of the API.

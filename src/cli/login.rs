@@ -112,7 +112,7 @@ pub(super) async fn log_in(LoginArgs { user, server }: LoginArgs) -> anyhow::Res
         target.server,
         printable(&account_label(&login.user, login.display_name.as_deref()))
     ))?;
-    let has_login_variable = login_of_commands().is_some();
+    let has_login_variable = login_of_commands()?.is_some();
     if has_login_variable {
         warn(format_args!(
             "commands use this token only without ROSTER_LOGIN and ROSTER_ADMIN_PASSWORD"

@@ -222,7 +222,7 @@ impl NodeAddress {
         if let Some(token) = &self.token {
             return Ok(request.header(TOKEN_HEADER, token));
         }
-        if let Some((user, password)) = login_of_commands() {
+        if let Some((user, password)) = login_of_commands()? {
             return Ok(request.basic_auth(user, Some(password)));
         }
 

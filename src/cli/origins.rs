@@ -1,6 +1,6 @@
 //! What `roster migrate` and `roster site` share: the other servers, and the status of an origin.
 
-use std::{env, fs, path::PathBuf, process::ExitCode, time::Duration};
+use std::{path::PathBuf, process::ExitCode, time::Duration};
 
 use anyhow::Context;
 use clap::Args;
@@ -9,6 +9,7 @@ use roster_ops::{
     endpoints::LIST_ORIGINS,
     origins::{CopyProgress, OriginList, OriginState, OriginStatus, frozen_notice},
 };
+use roster_platform::input;
 use roster_schema::{
     BlockerWaiver, ChangeResponse, Endpoint, EndpointInput, OriginListParams, RemoteServers,
 };
@@ -63,10 +64,10 @@ impl RemoteArgs {
     /// Without that variable the stored ones stay, and an empty one removes them.
     pub(super) fn servers(&self) -> anyhow::Result<RemoteServers> {
         let read = |file: &PathBuf| {
-            fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))
+            input::read_small_file(file).with_context(|| format!("cannot read {}", file.display()))
         };
 
-        let login = env::var("ROSTER_SOURCE_LOGIN").ok();
+        let login = input::read_variable("ROSTER_SOURCE_LOGIN")?;
         let (user, password) = match login.as_deref() {
             None => None,
             Some("") => Some(("", "")),

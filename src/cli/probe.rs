@@ -6,6 +6,7 @@ use anyhow::ensure;
 use clap::Args;
 use compact_str::CompactString;
 use roster_model::MASK;
+use roster_platform::input;
 use roster_schema::{
     ClusterHealthCheck, HealthCheckParams, HealthCheckRequest, HealthCheckSettings,
     HealthCheckType, endpoints,
@@ -114,9 +115,10 @@ impl CheckArgs {
             headers.len() == self.header.len(),
             "give each header once, with commas between its values"
         );
-        let password = match std::env::var("ROSTER_CHECK_PASSWORD") {
-            Ok(password) if self.kind.mysql => Some(password.into()),
-            _ => None,
+        let password = if self.kind.mysql {
+            input::read_variable("ROSTER_CHECK_PASSWORD")?.map(Into::into)
+        } else {
+            None
         };
 
         Ok(Some(HealthCheckSettings {

@@ -1,7 +1,6 @@
 //! The commands `roster user` and `roster role`.
 
 use std::{
-    io::Read,
     path::{Path, PathBuf},
     process::ExitCode,
     time::Duration,
@@ -11,6 +10,7 @@ use anyhow::Context;
 use clap::Subcommand;
 use roster_auth::{Authorizer, check_new_password, request_admin_reset};
 use roster_model::{ADMIN_ROLE, FIRST_ADMIN, limits};
+use roster_platform::input;
 use roster_process::terminal::say;
 use roster_process::{login_of_commands, terminal::print};
 use roster_schema::{
@@ -317,12 +317,8 @@ impl PermissionArgs {
 
 /// Reads a secret of up to 16 KiB from standard input, without the final line break.
 pub(super) fn read_line() -> anyhow::Result<String> {
-    let mut text = String::new();
-    std::io::stdin()
-        .lock()
-        .take(16_384)
-        .read_to_string(&mut text)?;
-    Ok(text.trim_end_matches(['\r', '\n']).to_owned())
+    let text = input::read_stdin(16 << 10).context("cannot read the standard input")?;
+    Ok(input::without_line_end(&text.content).to_owned())
 }
 
 /// Runs a subcommand of `roster user`.
@@ -424,7 +420,7 @@ async fn set_password(
     plan: &PlanArgs,
     target: &ApiArgs,
 ) -> anyhow::Result<ExitCode> {
-    let old_password = match login_of_commands() {
+    let old_password = match login_of_commands()? {
         Some((user, password)) if user == name => password,
         _ => String::new(),
     };

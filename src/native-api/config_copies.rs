@@ -115,6 +115,7 @@ async fn unpack(
     });
     let archive = unpacking.await??;
 
+    archive.check_complete().map_err(bad_request)?;
     if archive.configs.is_empty() {
         return Err(bad_request(
             "the zip has no configs; it needs files GROUP/dataId that its index names",
@@ -134,12 +135,13 @@ pub(crate) async fn import(
     sender.by.changeset_id = request.changeset_id;
     let policy = policy(request.overwrite);
     let archive = unpack(context, &sender, request).await?;
+    let ignored = archive.describe_unrecognized();
     let (mut change, report) = context
         .api
         .configs()
         .prepare_import(&sender, None, archive.configs, policy)
         .await?;
-    change.ignored = archive.unrecognized;
+    change.ignored = ignored;
 
     Ok(Prepared::new(change, move |proposals| async move {
         let report = context

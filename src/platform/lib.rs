@@ -12,6 +12,7 @@
 
 pub mod durable;
 pub mod files;
+pub mod input;
 pub mod process;
 pub mod sockets;
 pub mod systemd;

@@ -4,6 +4,7 @@ use std::{fmt, marker::PhantomData, net::IpAddr, str::FromStr, time::Duration};
 
 use roster_model::{HostPort, PEER_OFFSET, Secret, Suffrage};
 use roster_net::tls::TlsFiles;
+use roster_platform::input::without_line_end;
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
 use toml::Value;
@@ -114,7 +115,7 @@ impl ClusterSettings {
     }
 }
 
-/// The shared secret of a cluster. `Debug` does not print it.
+/// A password or a shared secret, without a final line break. `Debug` does not print it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SecretSetting(Secret);
 
@@ -134,6 +135,7 @@ impl FromStr for SecretSetting {
     type Err = SecretError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let text = without_line_end(text);
         if text.is_empty() {
             Err(SecretError)
         } else {
@@ -146,22 +148,26 @@ impl FromStr for SecretSetting {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OptionalSetting<T>(pub Option<T>);
 
-/// A list of values: separated by commas, or an array of strings in the file.
+/// A list of values: separated by commas or white space, or an array of strings in the file. With
+/// `ALLOWS_SPACES` a value may contain spaces, so only commas separate.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ListSetting<T>(pub Vec<T>);
+pub struct ListSetting<T, const ALLOWS_SPACES: bool = false>(pub Vec<T>);
 
-impl<T> Default for ListSetting<T> {
+/// A list whose values may contain spaces, such as `Domain Admins=ROLE_ADMIN`.
+pub type CommaListSetting<T> = ListSetting<T, true>;
+
+impl<T, const ALLOWS_SPACES: bool> Default for ListSetting<T, ALLOWS_SPACES> {
     fn default() -> Self {
         Self(Vec::new())
     }
 }
 
-impl<T: FromStr> FromStr for ListSetting<T> {
+impl<T: FromStr, const ALLOWS_SPACES: bool> FromStr for ListSetting<T, ALLOWS_SPACES> {
     type Err = T::Err;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let parts = text
-            .split(',')
+            .split(|c: char| c == ',' || (c.is_whitespace() && !ALLOWS_SPACES))
             .map(str::trim)
             .filter(|part| !part.is_empty());
         parts.map(str::parse).collect::<Result<_, _>>().map(Self)
@@ -188,16 +194,20 @@ impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for OptionalSetting<T>
     }
 }
 
-impl<'de, T: FromStr<Err: fmt::Display>> Deserialize<'de> for ListSetting<T> {
+impl<'de, T: FromStr<Err: fmt::Display>, const ALLOWS_SPACES: bool> Deserialize<'de>
+    for ListSetting<T, ALLOWS_SPACES>
+{
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
-        from.deserialize_any(ListReader(PhantomData))
+        from.deserialize_any(ListReader::<T, ALLOWS_SPACES>(PhantomData))
     }
 }
 
-struct ListReader<T>(PhantomData<T>);
+struct ListReader<T, const ALLOWS_SPACES: bool>(PhantomData<T>);
 
-impl<'de, T: FromStr<Err: fmt::Display>> de::Visitor<'de> for ListReader<T> {
-    type Value = ListSetting<T>;
+impl<'de, T: FromStr<Err: fmt::Display>, const ALLOWS_SPACES: bool> de::Visitor<'de>
+    for ListReader<T, ALLOWS_SPACES>
+{
+    type Value = ListSetting<T, ALLOWS_SPACES>;
 
     fn expecting(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str("values separated by commas, or an array of strings")
@@ -242,6 +252,8 @@ mod tests {
         let secret: SecretSetting = "mellon".parse().expect("legal");
         assert!(!format!("{secret:?}").contains("mellon"));
         assert_eq!(secret.reveal(), "mellon");
+        assert_eq!("mellon\r\n".parse(), Ok(secret));
+        assert_eq!("\n".parse::<SecretSetting>(), Err(SecretError));
         assert_eq!("".parse::<SecretSetting>(), Err(SecretError));
     }
 }

@@ -10,9 +10,11 @@ mod cluster;
 mod dns;
 mod duration_setting;
 mod lease;
+mod network_setting;
 mod raw;
 mod size_setting;
 mod sources;
+mod switch_setting;
 #[cfg(test)]
 mod tests;
 mod tls;

@@ -49,11 +49,13 @@ use crate::{
     ClusterSettings, ListSetting, OptionalSetting, SecretSetting, ServerSettings, SettingsError,
     TlsMode, TlsSettings,
     certificates::{NodeFiles, peer_files},
-    cluster::check_addresses,
+    cluster::{CommaListSetting, check_addresses},
     dns::RawDnsSettings,
     duration_setting::{DurationSetting, POSITIVE, SHORT, SHORT_POSITIVE},
+    network_setting::NetworkSetting,
     size_setting::{KIB, MIB, SizeSetting, StorageQuotaSetting},
     sources::{SettingSources, reject_if},
+    switch_setting::AuthModeSetting,
     tls::RawTlsFiles,
 };
 
@@ -162,7 +164,7 @@ settings! {
     certificates: OptionalSetting<PathBuf> = OptionalSetting(None);
     /// Authentication: off, observe or on [default: on, or off for loopback]
     #[arg(hide_possible_values = true)]
-    auth: OptionalSetting<AuthMode> = OptionalSetting(None);
+    auth: AuthModeSetting = AuthModeSetting(None);
     /// Log level, or a filter such as info,audit=info [default: info]
     log: String = LogFilter::DEFAULT.to_owned();
 
@@ -221,14 +223,14 @@ settings! {
     oidc_console_url: OptionalSetting<SecureUrl> = OptionalSetting(None);
     /// Which value of the roles claim gives which role, such as platform=ROLE_ADMIN,shop-team=shop
     /// [default: none]
-    oidc_roles: ListSetting<RoleMapping> = ListSetting::default();
+    oidc_roles: CommaListSetting<RoleMapping> = ListSetting::default();
     /// Claim with the groups of a user or application; dots select nested fields [default: groups]
     oidc_roles_claim: String = "groups".to_owned();
     /// Scopes that a sign-in asks for besides openid, separated by commas [default: none]
     oidc_scopes: ListSetting<String> = ListSetting::default();
     /// Audiences that application tokens may have, separated by commas [default:
     /// oidc_client_id]
-    oidc_audiences: ListSetting<String> = ListSetting::default();
+    oidc_audiences: CommaListSetting<String> = ListSetting::default();
     /// PEM file with the CA of the provider's certificate [default: the system CAs]
     oidc_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
 
@@ -264,10 +266,10 @@ settings! {
     [Some("Registry and pushes")]
     /// How long instances stay after the node of their client is down, by SDK [default:
     /// java=30s,go=20s,python=55s,rust=40s,csharp=35s,other=35s]
-    node_down_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
+    node_down_lease: CommaListSetting<SdkLeaseSetting> = ListSetting::default();
     /// How long instances stay after a node or a proxy ended their connection, by SDK; at most
     /// node_down_lease [default: java=10s,go=10s,python=40s,rust=25s,csharp=35s,other=35s]
-    reconnect_lease: ListSetting<SdkLeaseSetting> = ListSetting::default();
+    reconnect_lease: CommaListSetting<SdkLeaseSetting> = ListSetting::default();
     /// How long an instance over HTTP may miss heartbeats while a node is silent or most are down,
     /// unless it sets its own timeouts [default: 65s]
     heartbeat_lease: DurationSetting =
@@ -340,9 +342,9 @@ settings! {
     /// Web origins that may call this node (CORS), such as https://ops.example.com, separated by
     /// commas; * for all [default: none]
     cors_origins: ListSetting<WebOrigin> = ListSetting::default();
-    /// Networks of proxies whose X-Forwarded-For names the client, such as 192.0.2.5/32, separated
-    /// by commas [default: none]
-    trusted_proxies: ListSetting<ipnet::IpNet> = ListSetting::default();
+    /// Addresses or networks of proxies whose X-Forwarded-For names the client, such as 192.0.2.5
+    /// or 10.0.0.0/8, separated by commas [default: none]
+    trusted_proxies: ListSetting<NetworkSetting> = ListSetting::default();
 
     [Some("DNS")]
     /// Port for DNS, over UDP and TCP, such as 8853; 0 disables DNS [default: 0]
@@ -872,7 +874,7 @@ impl CompleteSettings {
                 timeout: self.http_timeout.0,
                 max_config_bytes: self.max_config_bytes.0,
             },
-            trusted_proxies: self.trusted_proxies.0,
+            trusted_proxies: self.trusted_proxies.0.iter().map(|proxy| proxy.0).collect(),
             http_idle_timeout: self.http_idle_timeout.0,
             // Placeholders: `validate` sets these.
             anonymous: None,

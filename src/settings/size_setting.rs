@@ -1,4 +1,4 @@
-//! Sizes in bytes, with or without a unit: `65536`, `512KiB`, `2GB`.
+//! Sizes in bytes, with or without a unit: `65536`, `512KiB`, `512Mi`, `2GB`.
 
 use std::{fmt, str::FromStr};
 
@@ -11,7 +11,7 @@ pub(crate) const KIB: usize = 1 << 10;
 pub(crate) const MIB: usize = 1 << 20;
 
 /// The units and their bytes. A size is printed with the first that divides it.
-const UNITS: [(&str, usize); 7] = [
+const UNITS: [(&str, usize); 10] = [
     ("GiB", 1 << 30),
     ("MiB", MIB),
     ("KiB", KIB),
@@ -19,6 +19,10 @@ const UNITS: [(&str, usize); 7] = [
     ("kB", 1_000),
     ("MB", 1_000_000),
     ("GB", 1_000_000_000),
+    // As in Kubernetes. Its `M` is missing, because that means MiB to a JVM.
+    ("Ki", KIB),
+    ("Mi", MIB),
+    ("Gi", 1 << 30),
 ];
 
 /// A number of bytes in a setting.
@@ -104,6 +108,7 @@ mod tests {
             ("512KiB", 524_288, "512KiB"),
             ("3 MiB", 3_145_728, "3MiB"),
             ("1gib", 1_073_741_824, "1GiB"),
+            ("512Mi", 536_870_912, "512MiB"),
             ("5KB", 5_000, "5000B"),
             ("2MB", 2_000_000, "2000000B"),
             ("1GB", 1_000_000_000, "1000000000B"),

@@ -1,10 +1,15 @@
 //! Values of settings as they were given: by flags, environment variables and the file.
 
-use std::{collections::BTreeMap, env, fmt::Display, fs, ops::RangeInclusive, path::Path};
+use std::{
+    collections::BTreeMap, env, ffi::OsString, fmt::Display, io, ops::RangeInclusive, path::Path,
+};
 
-use serde::de::DeserializeOwned;
+use roster_platform::input;
+use serde::de::{DeserializeOwned, Error as _};
 use thiserror::Error;
 use toml::{Table, Value};
+
+use crate::switch_setting::parse_switch;
 
 const ENVIRONMENT: &str = "ROSTER_";
 /// Flags of other commands, which can be variables too (`src/cli/node_address.rs`). A container has
@@ -74,7 +79,7 @@ enum GivenValue {
     Typed(Value),
     /// The text of an environment variable. The setting decides its type: `007` is 7 as a port, and
     /// three characters as a password.
-    Text(String),
+    Text(OsString),
 }
 
 impl GivenValue {
@@ -83,7 +88,15 @@ impl GivenValue {
     fn parse<T: DeserializeOwned>(self) -> Result<T, toml::de::Error> {
         match self {
             Self::Typed(value) => T::deserialize(value),
-            Self::Text(text) => parse_variable(text),
+            Self::Text(value) => {
+                let text = input::decode_variable(&value).map_err(toml::de::Error::custom)?;
+                let switch = parse_switch(&text);
+                // TOML has only `true` and `false` for a boolean.
+                parse_variable(text).or_else(|error| {
+                    let value = switch.and_then(|on| T::deserialize(Value::Boolean(on)).ok());
+                    value.ok_or(error)
+                })
+            }
         }
     }
 }
@@ -151,11 +164,13 @@ impl SettingSources {
         let rejected = |problem: &dyn Display| {
             error("config", &format!("the file {}", path.display()), problem)
         };
-        let bytes = fs::read(path).map_err(|fault| SettingsError {
-            is_file_unavailable: true,
+        let text = input::read_small_file(path).map_err(|fault| SettingsError {
+            is_file_unavailable: !matches!(
+                fault.kind(),
+                io::ErrorKind::InvalidData | io::ErrorKind::FileTooLarge
+            ),
             ..rejected(&fault)
         })?;
-        let text = String::from_utf8(bytes).map_err(|fault| rejected(&fault))?;
         let table: Table = text.parse().map_err(|fault| rejected(&fault))?;
         let origin = |value| {
             (
@@ -171,9 +186,9 @@ impl SettingSources {
     /// Adds each variable `ROSTER_NAME` as the setting `name`, in place of a value from the file.
     /// Skips the variables of other commands, and those of service links.
     pub(crate) fn add_environment(&mut self) {
-        for (variable, text) in env::vars_os() {
+        for (variable, value) in env::vars_os() {
             let variable = variable.to_string_lossy();
-            let text = text.to_string_lossy();
+            let text = value.to_string_lossy();
             let Some(name) = variable.strip_prefix(ENVIRONMENT).map(str::to_lowercase) else {
                 continue;
             };
@@ -182,8 +197,7 @@ impl SettingSources {
             }
 
             let origin = format!("the environment variable {variable}");
-            self.0
-                .insert(name, (Some(GivenValue::Text(text.into_owned())), origin));
+            self.0.insert(name, (Some(GivenValue::Text(value)), origin));
         }
     }
 
@@ -312,6 +326,9 @@ mod tests {
             ),
             (7, true, "12".into())
         );
+        assert_eq!(["on", "True", "1", "true\n"].map(parse::<bool>), [true; 4]);
+        assert_eq!(["off", "FALSE", "0", "no"].map(parse::<bool>), [false; 4]);
+        assert_eq!(parse::<u16>("8848\r\n"), 8_848);
         assert_eq!(parse::<ListSetting<String>>("['a', 'b']"), parse("a,b"));
         assert_eq!(parse::<SizeSetting>("2KiB"), parse("2048"));
     }

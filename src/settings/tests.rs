@@ -190,3 +190,45 @@ fn a_wrong_context_path_or_cors_origin_is_rejected() {
     );
     assert_rejected("cors_origins = ['*', 'http://a']", "* alone allows all");
 }
+
+#[test]
+fn auth_may_be_a_boolean() {
+    for (value, mode) in [
+        ("true", auth::AuthMode::On),
+        ("'true'", auth::AuthMode::On),
+        ("'ON'", auth::AuthMode::On),
+        ("false", auth::AuthMode::Off),
+        ("'observe'", auth::AuthMode::Observe),
+    ] {
+        let settings = loaded(RawSettings::default(), &format!("auth = {value}")).expect(value);
+        assert_eq!(settings.auth, mode, "{value}");
+    }
+
+    assert_rejected("auth = 'enable'", "neither off, observe nor on");
+    assert_rejected("tls = 'true'", "neither off, both nor only");
+}
+
+#[test]
+fn spaces_separate_values_that_cannot_contain_them() {
+    let file = r#"
+        peers = "n1:8848 n2:8848\nn3:8848"
+        auth = "on"
+        oidc_issuer = "https://sso.example.com"
+        oidc_roles = "Domain Admins=ROLE_ADMIN, shop=shop"
+    "#;
+    let settings = loaded(RawSettings::default(), file).expect("legal");
+
+    let peers = text(&settings.cluster.peers);
+    assert_eq!(peers, ["n1:8848", "n2:8848", "n3:8848"]);
+    assert_eq!(settings.oidc.expect("it is on").roles.len(), 2);
+}
+
+#[test]
+fn a_trusted_proxy_needs_no_prefix_length() {
+    let file = "trusted_proxies = '192.0.2.5 2001:db8::1, 10.0.0.0/8'";
+    let settings = loaded(RawSettings::default(), file).expect("legal");
+
+    let proxies = text(&settings.trusted_proxies);
+    assert_eq!(proxies, ["192.0.2.5/32", "2001:db8::1/128", "10.0.0.0/8"]);
+    assert_rejected("trusted_proxies = 'proxy'", "neither an IP address nor");
+}

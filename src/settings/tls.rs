@@ -39,7 +39,8 @@ impl FromStr for TlsMode {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         match text {
-            "off" => Ok(Self::Off),
+            // YAML 1.1 turns an unquoted `off` into `false`. `true` could mean either other mode.
+            "off" | "false" => Ok(Self::Off),
             "both" => Ok(Self::Both),
             "only" => Ok(Self::Only),
             _ => Err(TlsModeError(text.to_owned())),

@@ -567,8 +567,8 @@ async fn files_that_are_not_applied_are_reported() {
         "orders.yaml",
         ".env",
         ".gitkeep",
-        "../stray.yaml",
-        "../.namespaces",
+        "../README.md",
+        "../.travis.yml",
     ] {
         shop.commit(name, "pool: 8");
     }
@@ -576,7 +576,7 @@ async fn files_that_are_not_applied_are_reported() {
     let printed = shop.run("config apply repo", 0, &[]).await;
     let ignored = printed.lines().filter(|line| line.starts_with("ignored: "));
     let names = ignored.filter_map(|line| line.rsplit(['/', '\\']).next());
-    assert_eq!(Vec::from_iter(names), [".namespaces", ".env", "stray.yaml"]);
+    assert_eq!(Vec::from_iter(names), [".travis.yml", "README.md", ".env"]);
 }
 
 #[tokio::test]

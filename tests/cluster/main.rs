@@ -24,6 +24,7 @@ mod encryption;
 mod evacuation;
 mod foreign_nodes;
 mod grammar;
+mod inputs;
 mod loading_node;
 mod lone_node;
 mod main_job;

@@ -179,7 +179,7 @@ async fn check_reachable(http: &HttpClient, main: &str) -> Result<()> {
 
 /// Logs in if there is a login, and returns for how long the token is valid.
 async fn log_in(http: &HttpClient, main: &str) -> Result<Duration> {
-    let Some((user, password)) = login_of_commands() else {
+    let Some((user, password)) = login_of_commands()? else {
         return Ok(Duration::MAX);
     };
 

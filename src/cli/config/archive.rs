@@ -5,11 +5,13 @@ use std::{collections::BTreeSet, path::PathBuf, process::ExitCode};
 use anyhow::{Context, anyhow, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use clap::Args;
+use flate2::read::MultiGzDecoder;
 use roster_model::{
     ChangedBy, Config, ConfigError, DEFAULT_NAMESPACE, Namespace,
     limits::{BATCH_TIMEOUT, CONFIG_BODY_BYTES, CONFIG_BYTES},
 };
 use roster_ops::configs::archive::{self, ArchiveError, ArchiveLimits, IndexFormat};
+use roster_platform::input;
 use roster_process::terminal::{say, warn};
 use roster_runtime::connection::RequestMemory;
 use roster_schema::{
@@ -37,6 +39,9 @@ use crate::{
 /// know the context path.
 const EXPORT_PATH: &str = "/v3/console/cs/config/export2";
 
+/// The limit for a zip or a dump, and for what a compressed dump unpacks to.
+const IMPORT_BYTES: usize = 1 << 30;
+
 #[derive(Args)]
 pub(crate) struct ExportArgs {
     /// The zip file. It must not exist.
@@ -54,7 +59,7 @@ pub(crate) struct ExportArgs {
 
 #[derive(Args)]
 pub(crate) struct ImportArgs {
-    /// The zip file, or a dump whose name ends with .sql.
+    /// The zip file, or a dump whose name ends with .sql or .sql.gz.
     file: PathBuf,
     /// Existing namespace to import into. For a dump, this replaces only its default namespace.
     #[arg(long, short, default_value = DEFAULT_NAMESPACE)]
@@ -137,17 +142,20 @@ fn read_zip(bytes: &[u8], namespace: &str) -> anyhow::Result<ImportContent> {
     )
     .map_err(|error| match error {
         // This message includes its source, which would be printed a second time.
-        ArchiveError::Zip(_) => anyhow!("{error}"),
+        ArchiveError::Zip(_) => {
+            anyhow!("{error}; the name of a dump must end with .sql or .sql.gz")
+        }
         _ => error.into(),
     })?;
+    zip.check_complete()?;
     for config in &zip.configs {
         check(config).with_context(|| config.key.to_string())?;
     }
 
     Ok(ImportContent {
+        ignored: zip.describe_unrecognized(),
         configs: zip.configs,
         namespaces: Vec::new(),
-        ignored: zip.unrecognized,
         warnings: Vec::new(),
     })
 }
@@ -172,10 +180,15 @@ fn split_into_requests(configs: &[Config]) -> impl Iterator<Item = &[Config]> {
 
 impl ImportArgs {
     fn is_dump(&self) -> bool {
-        self.file
-            .extension()
-            .unwrap_or_default()
-            .eq_ignore_ascii_case("sql")
+        self.name_ends_with(".sql") || self.is_compressed_dump()
+    }
+
+    fn is_compressed_dump(&self) -> bool {
+        self.name_ends_with(".sql.gz")
+    }
+
+    fn name_ends_with(&self, suffix: &str) -> bool {
+        self.file.to_string_lossy().to_lowercase().ends_with(suffix)
     }
 
     /// A dump names its own namespaces, so nobody can have forgotten or misspelt one.
@@ -225,11 +238,15 @@ impl ImportArgs {
         }
     }
 
-    /// Reads the file to import, as an SQL dump if its name ends with `.sql`, and otherwise as a
-    /// zip. Returns its configs sorted by namespace, group and name. Fails if a config is invalid,
-    /// or if there is no config.
+    /// Reads the file to import, as an SQL dump if its name says so, and otherwise as a zip. Returns
+    /// its configs sorted by namespace, group and name. Fails if a config is invalid or would be
+    /// left out, or if there is no config.
     fn read(&self) -> anyhow::Result<ImportContent> {
-        let bytes = std::fs::read(&self.file).context("cannot read it")?;
+        let mut bytes = input::read_bytes(&self.file, IMPORT_BYTES).context("cannot read it")?;
+        if self.is_compressed_dump() {
+            bytes = input::read_stream(MultiGzDecoder::new(&*bytes), IMPORT_BYTES)
+                .context("cannot unpack it as gzip")?;
+        }
         sql_dump::reject_archive(&bytes)?;
 
         let mut content = if self.is_dump() {
@@ -245,14 +262,15 @@ impl ImportArgs {
         } else {
             ensure!(
                 self.dialect.is_none(),
-                "--dialect is only for a dump, whose name must end with .sql"
+                "--dialect is only for a dump, whose name must end with .sql or .sql.gz"
             );
             read_zip(&bytes, &self.namespace)?
         };
 
         ensure!(
             !content.configs.is_empty(),
-            "it has no configs; a zip needs files GROUP/dataId, and a dump rows of config_info"
+            "it has no configs; a zip needs files GROUP/dataId, and a dump needs rows of \
+             config_info and must not be zipped"
         );
         for warning in &content.warnings {
             warn(format_args!("{}", printable(warning)));

@@ -11,7 +11,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs, io,
+    fs,
     path::{Path, PathBuf},
     process::ExitCode,
 };
@@ -28,8 +28,10 @@ use roster_model::{
 use roster_ops::configs::{
     archive::{self, ATTRIBUTES_FILE, ArchiveError, FullAttributes, IndexFormat},
     compare::compare,
+    layout::{self, LayoutError, NAMESPACE_FILE},
     syntax,
 };
+use roster_platform::input::SMALL_FILE_BYTES;
 use roster_process::terminal::{say, warn};
 use roster_schema::{
     AppliedConfigEntry, AppliedConfigParams, ApplyRequest, ConfigContentParams, ConfigListParams,
@@ -39,15 +41,17 @@ use roster_schema::{
 use serde_json::json;
 
 use super::{
-    ChangeOptions, NO_QUORUM, format_diff,
+    ChangeOptions, NO_QUORUM,
+    content_file::{ContentFile, describe_line_endings},
+    format_diff,
     links::{check_inside, check_no_links},
     listeners::AwaitedConfig,
-    read,
     revert::{new_changeset_id, revert_hint},
 };
 use crate::{
     ApiArgs, cluster_health::lacks_quorum, failover::RequestEffect, failure::CommandError, grammar,
-    joined, moment, plan::describe_gray_releases, printable, success_if, wrong_names::AllowSimilar,
+    joined, moment, plan::describe_gray_releases, printable, read_if_exists, success_if,
+    wrong_names::AllowSimilar,
 };
 
 /// The most configs in one request, and the most bytes of their contents. The rest of the body is
@@ -55,8 +59,9 @@ use crate::{
 const BATCH_CONFIGS: usize = 2_000;
 const BATCH_BYTES: usize = CONFIG_BODY_BYTES / 2;
 
-/// The file in which a directory declares its namespace.
-const NAMESPACE_FILE: &str = ".namespace";
+/// The limit for a file that has an entry for each config.
+const INDEX_BYTES: usize = 256 << 20;
+
 /// The subdirectory with the MD5s that this checkout last saw.
 const STATE_DIRECTORY: &str = ".roster";
 /// The value of `--force-conflicts` that stands for all files.
@@ -65,7 +70,7 @@ const ALL_FILES: &str = "all";
 #[derive(Args)]
 pub(crate) struct DirectoryArgs {
     /// Directory of GROUP/dataId files. An export's .metadata.yml sets the formats of new configs.
-    /// Other hidden files, and files outside a group, are reported and ignored.
+    /// Other hidden files, and files outside a group, are ignored unless they look like configs.
     dir: PathBuf,
     /// Namespace of the configs. Must match DIR/.namespace if that file exists [default: from that
     /// file, or public]
@@ -134,7 +139,7 @@ struct DirectoryContents {
     /// The groups that have a subdirectory.
     groups: BTreeSet<String>,
     /// The content of each config. `None` for a config that is to be removed.
-    configs: BTreeMap<ConfigKey, Option<String>>,
+    configs: BTreeMap<ConfigKey, Option<ContentFile>>,
 }
 
 impl DirectoryContents {
@@ -290,6 +295,11 @@ impl FileChange {
         summary
     }
 
+    /// Says so if only the line endings change, as after a checkout with `core.autocrlf`.
+    fn line_ending_note(&self) -> Option<&'static str> {
+        describe_line_endings(self.content.as_deref()?, &self.stored_md5)
+    }
+
     /// What the change means for the running gray releases, if there are any.
     fn gray_note(&self) -> Option<String> {
         if self.gray_releases.is_empty() {
@@ -354,7 +364,7 @@ impl FileChange {
             .collect()
     }
 
-    /// Rejects a file that is blank or too large, that would replace an encrypted config or lose an
+    /// Rejects a file that is blank, that would replace an encrypted config or lose an
     /// attribute, or that has invalid syntax unless `skip_syntax`. A removal always passes.
     fn check(&self, skip_syntax: bool) -> anyhow::Result<()> {
         let Some(content) = &self.content else {
@@ -371,12 +381,6 @@ impl FileChange {
             uncarried.join(", ")
         );
 
-        let sizes = 1..=roster_model::limits::CONFIG_BYTES;
-        ensure!(
-            sizes.contains(&content.len()),
-            "a config has 1 to {} bytes",
-            sizes.end()
-        );
         roster_model::Config::check_new_content(content)?;
         if skip_syntax {
             return Ok(());
@@ -432,37 +436,37 @@ fn entries(dir: &Path) -> anyhow::Result<Vec<(String, PathBuf)>> {
     Ok(entries)
 }
 
-/// Reports a file that is not read as a config, unless it belongs to Git or to these commands.
-fn report_ignored(name: &str, path: &Path) {
+/// Handles a file that is not read as a config, with the path `name` inside its directory. Fails if
+/// it should take effect. Otherwise reports it, unless it belongs to Git or to these commands.
+fn leave_out(name: &str, path: &Path) -> anyhow::Result<()> {
+    let shown = printable(&path.display().to_string());
     let own_files = [
         NAMESPACE_FILE,
         STATE_DIRECTORY,
         IndexFormat::Yaml.file_name(),
         ATTRIBUTES_FILE,
     ];
-    if !name.starts_with(".git") && !own_files.contains(&name) {
-        let path = path.display().to_string();
-        say(format_args!("ignored: {}", printable(&path)));
+    let file_name = name.rsplit('/').next().unwrap_or_default();
+    if file_name.starts_with(".git") || own_files.contains(&name) {
+        return Ok(());
     }
-}
 
-/// Reads a text file. `None` if it does not exist.
-fn read_optional(file: &Path) -> anyhow::Result<Option<String>> {
-    use io::ErrorKind::{NotADirectory, NotFound};
-
-    match fs::read_to_string(file) {
-        Ok(text) => Ok(Some(text)),
-        Err(error) if matches!(error.kind(), NotFound | NotADirectory) => Ok(None),
-        Err(error) => Err(error).with_context(|| format!("cannot read {}", file.display())),
-    }
+    ensure!(
+        file_name == NAMESPACE_FILE || !own_files.contains(&file_name),
+        "nothing was changed: {shown} belongs beside the folders of the groups; is the directory \
+         one level too high?"
+    );
+    layout::check_left_out(name).with_context(|| format!("nothing was changed: {shown}"))?;
+    say(format_args!("ignored: {shown}"));
+    Ok(())
 }
 
 /// Reads the namespace that a directory declares in `file`. `None` if there is no such file.
 fn read_declared_namespace(file: &Path) -> anyhow::Result<Option<String>> {
-    let Some(text) = read_optional(file)? else {
+    let Some(text) = read_if_exists(file, SMALL_FILE_BYTES)? else {
         return Ok(None);
     };
-    let namespace = text.trim_start_matches('\u{feff}').trim();
+    let namespace = text.trim();
     ensure!(
         !namespace.is_empty() && check_param(ParamName::Namespace, namespace).is_ok(),
         "{} must contain only the id of a namespace, such as prod",
@@ -473,7 +477,7 @@ fn read_declared_namespace(file: &Path) -> anyhow::Result<Option<String>> {
 
 /// Reads what [`save_seen`] has saved. `None` if there is no such file.
 fn load_seen(file: &Path) -> anyhow::Result<Option<Md5ByPath>> {
-    let Some(text) = read_optional(file)? else {
+    let Some(text) = read_if_exists(file, INDEX_BYTES)? else {
         return Ok(None);
     };
     let seen = serde_json::from_str(&text).with_context(|| format!("remove {}", file.display()))?;
@@ -552,6 +556,13 @@ impl DirectoryArgs {
             );
         }
 
+        // A declaration that is one folder too high must not lead to the default namespace.
+        let above = self.dir.join("..").join(NAMESPACE_FILE);
+        if declared.is_none() && self.namespace.is_none() && above.is_file() {
+            return Err(LayoutError::MisplacedNamespace)
+                .context(format!("nothing was changed: {}", above.display()));
+        }
+
         Ok(ConfigDirectory {
             is_namespace_declared: declared.is_some(),
             namespace: declared
@@ -570,19 +581,26 @@ impl ConfigDirectory {
         let mut contents = DirectoryContents::default();
         for (group, dir) in entries(&self.dir)? {
             if group.starts_with('.') || !dir.is_dir() {
-                report_ignored(&group, &dir);
+                leave_out(&group, &dir)?;
                 continue;
             }
             check_inside(&self.dir, &dir)?;
             for (id, path) in entries(&dir)? {
                 if id.starts_with('.') {
-                    report_ignored(&id, &path);
+                    leave_out(&format!("{group}/{id}"), &path)?;
                     continue;
                 }
                 check_inside(&self.dir, &path)?;
+                if path.is_dir() {
+                    let shown = printable(&path.display().to_string());
+                    return Err(LayoutError::ExtraFolder(group, id))
+                        .context(format!("nothing was changed: {shown}"));
+                }
                 let key = ConfigKey::new(&self.namespace, &group, &id)
                     .with_context(|| path.display().to_string())?;
-                contents.configs.insert(key, Some(read(&path)?));
+                contents
+                    .configs
+                    .insert(key, Some(ContentFile::read(&path)?));
             }
             contents.groups.insert(group);
         }
@@ -600,7 +618,7 @@ impl ConfigDirectory {
     fn read_index(&self) -> anyhow::Result<BTreeMap<String, ConfigAttributes>> {
         let file = self.dir.join(IndexFormat::Yaml.file_name());
         check_inside(&self.dir, &file)?;
-        let Some(text) = read_optional(&file)? else {
+        let Some(text) = read_if_exists(&file, INDEX_BYTES)? else {
             return Ok(BTreeMap::new());
         };
 
@@ -612,7 +630,7 @@ impl ConfigDirectory {
 
         let file = self.dir.join(ATTRIBUTES_FILE);
         check_inside(&self.dir, &file)?;
-        if let Some(text) = read_optional(&file)? {
+        if let Some(text) = read_if_exists(&file, INDEX_BYTES)? {
             let full = FullAttributes::parse(&text)
                 .with_context(|| format!("{} is invalid", file.display()))?;
             for (name, indexed) in &mut index {
@@ -680,11 +698,16 @@ impl ConfigDirectory {
         }
 
         let mut plan = DirectoryPlan::default();
-        for (key, content) in wanted.configs {
+        for (key, file) in wanted.configs {
             let path = format!("{}/{}", key.group, key.id);
             let listed = index.get(&path);
             let version = stored.get(&key);
             let last_applied = applied.get(&key);
+
+            let was_applied_with_mark = (file.as_ref().zip(last_applied))
+                .is_some_and(|(file, entry)| file.matches_with_mark(&entry.md5));
+            let stored_md5 = version.map_or("", |version| &version.md5);
+            let content = file.map(|file| file.into_content(stored_md5));
             let change = FileChange::new(key, content, listed, version, last_applied);
 
             if let Some(listed) = listed
@@ -703,7 +726,7 @@ impl ConfigDirectory {
             let new_md5 = change.new_md5();
             if new_md5 == change.stored_md5 {
                 plan.unchanged.push(change);
-            } else if new_md5 == change.applied_md5 {
+            } else if new_md5 == change.applied_md5 || was_applied_with_mark {
                 plan.drifted.push(change);
             } else {
                 plan.changes.push(change);
@@ -767,6 +790,9 @@ impl ConfigDirectory {
             }
             if let Some(conflict) = &change.conflict {
                 section += &format!("\n  conflict: {conflict}");
+            }
+            if let Some(note) = change.line_ending_note() {
+                section += &format!("\n  {note}");
             }
             if let Some(note) = change.gray_note() {
                 section += &format!("\n  {note}");
@@ -1004,6 +1030,9 @@ fn describe_applied(changes: &[FileChange]) -> String {
         lines.push(format!("{}d {}", change.verb(), change.path()));
         if let Some(conflict) = &change.conflict {
             lines.push(format!("  undone: {conflict}"));
+        }
+        if let Some(note) = change.line_ending_note() {
+            lines.push(format!("  {note}"));
         }
         if let Some(note) = change.gray_note() {
             lines.push(format!("  {note}"));

@@ -1,26 +1,23 @@
 //! The command `roster config`. `directory.rs` has `diff` and `apply`, `archive.rs` has `export`
 //! and `import`, and `listeners.rs` has `listeners` and `--wait`. `revert.rs` has `revert`, and
-//! `sql_dump.rs` reads SQL dumps.
+//! `sql_dump.rs` reads SQL dumps. `content_file.rs` reads the files of `set` and `apply`.
 
 pub(crate) mod archive;
+mod content_file;
 mod directory;
 mod links;
 mod listeners;
 pub(crate) mod revert;
 mod sql_dump;
 
-use std::{
-    convert::Infallible,
-    io::{Read, Write},
-    path::{Path, PathBuf},
-    process::ExitCode,
-};
+use std::{convert::Infallible, io::Write, path::PathBuf, process::ExitCode};
 
 use anyhow::Context;
 use clap::{Args, Subcommand};
 use compact_str::CompactString;
+use content_file::ContentFile;
 use listeners::{AwaitedConfig, WaitOption};
-use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE};
+use roster_model::{Audience, DEFAULT_GROUP, DEFAULT_NAMESPACE, md5_of};
 use roster_ops::configs::compare::compare;
 use roster_process::terminal::{say, warn};
 use roster_schema::{
@@ -662,16 +659,36 @@ async fn set(args: SetConfigArgs) -> anyhow::Result<ExitCode> {
         None => format!("set {}", config.data_id),
     };
 
+    // A caller who may not read the config, or who creates it, publishes the file without its mark.
+    let file = ContentFile::read(&args.file)?;
+    let is_gray = args.gray_ips.is_some() || args.gray_tag.is_some();
+    let stored_md5 = if file.has_mark() && !is_gray {
+        let stored = config.version(None).await;
+        stored
+            .map(|stored| md5_of(&stored.content))
+            .unwrap_or_default()
+    } else {
+        CompactString::default()
+    };
+    let keeps_mark = file.matches_with_mark(&stored_md5);
+    if keeps_mark {
+        warn(format_args!(
+            "the file equals the stored content, which keeps its byte order mark; to remove the \
+             mark, save the file without it"
+        ));
+    }
+    let skip_check = args.skip_check || (keeps_mark && args.format.is_none());
+
     let request = PublishRequest {
         config: config.reference(),
-        content: read(&args.file)?,
+        content: file.into_content(&stored_md5),
         format: args.format.unwrap_or_default().into(),
         description: args.description,
         app: args.app,
         tags: args.tags.as_deref().map(split_list),
         gray_ips: args.gray_ips.as_deref().map(split_list),
         gray_tag: args.gray_tag.unwrap_or_default().into(),
-        skip_check: args.skip_check,
+        skip_check,
         expected_md5: args.expected_md5,
         base_revision: args.base_revision,
         overwrite: false,
@@ -872,19 +889,6 @@ fn format_line_number(number: Option<u32>, width: usize) -> String {
         Some(number) => format!("{number:>width$}"),
         None => " ".repeat(width),
     }
-}
-
-/// Reads a text file, or the standard input for `-`.
-fn read(file: &Path) -> anyhow::Result<String> {
-    if file != Path::new("-") {
-        return std::fs::read_to_string(file)
-            .with_context(|| format!("cannot read {}", file.display()));
-    }
-    let mut text = String::new();
-    std::io::stdin()
-        .read_to_string(&mut text)
-        .context("cannot read the standard input")?;
-    Ok(text)
 }
 
 #[cfg(test)]

@@ -22,6 +22,7 @@ use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, DEFAULT_NAMESPACE, Namespace,
     ParamName, check_param, limits::CONFIG_ATTRIBUTE_CHARS,
 };
+use roster_platform::input;
 
 use self::lexer::{Token, TokenKind};
 pub(super) use self::{dialect::SqlDialect, postgres::reject_archive};
@@ -139,7 +140,8 @@ struct DumpTables {
     /// The columns of each table that the dump has created.
     columns: BTreeMap<String, Vec<String>>,
     configs: BTreeMap<(ConfigKey, TenantForm), Config>,
-    tags: BTreeMap<(ConfigKey, TenantForm), Vec<String>>,
+    /// The distinct tags of each config, each with its position.
+    tags: BTreeMap<(ConfigKey, TenantForm), BTreeMap<String, usize>>,
     namespaces: BTreeMap<String, Namespace>,
     ignored: Vec<String>,
     /// A warning for each row whose content does not have the MD5 that the row states.
@@ -157,7 +159,13 @@ pub(super) fn read(
     default_namespace: &str,
     dialect: Option<SqlDialect>,
 ) -> Result<ImportContent> {
-    let text = decode(bytes)?;
+    let decoded = input::decode(bytes).map_err(|error| {
+        anyhow!(
+            "{error}, or dump only {CONFIGS}, {TAGS} and {NAMESPACES}, in utf8mb4 (MySQL) or UTF8 \
+             (PostgreSQL)"
+        )
+    })?;
+    let text = decoded.content.as_str();
     let tables = match dialect.or_else(|| SqlDialect::detect(text)) {
         Some(dialect) => read_as(dialect, text, default_namespace)?,
         None => read_unknown_dialect(text, default_namespace)?,
@@ -239,20 +247,6 @@ fn check_not_truncated(tokens: Tokens<'_>) -> Result<()> {
         line_of(&tokens[tokens.len() - 1..])
     );
     Ok(())
-}
-
-/// The text of a dump, without a byte order mark.
-fn decode(bytes: &[u8]) -> Result<&str> {
-    let text = str::from_utf8(bytes).map_err(|error| {
-        let line = bytes[..error.valid_up_to()]
-            .split(|byte| *byte == b'\n')
-            .count();
-        anyhow!(
-            "line {line}: this is not valid UTF-8; dump only {CONFIGS}, {TAGS} and \
-             {NAMESPACES}, in utf8mb4 (MySQL) or UTF8 (PostgreSQL)"
-        )
-    })?;
-    Ok(text.trim_start_matches('\u{feff}'))
 }
 
 fn is_semicolon(token: &Token<'_>) -> bool {
@@ -529,6 +523,10 @@ impl DumpTables {
         }
         match first_word(rest).as_str() {
             "values" | "value" => rest = &rest[1..],
+            "select" if table == CONFIGS => bail!(
+                "line {current_line}: the configs that this query inserts cannot be read; load the \
+                 file into a database, and dump that"
+            ),
             "select" => {
                 self.ignored.push(format!(
                     "line {current_line}: the rows that this query inserts into {table}"
@@ -665,9 +663,8 @@ impl DumpTables {
 
         let tag = row.text("tag_name")?;
         let tags = self.tags.entry(config).or_default();
-        if !tags.contains(&tag) {
-            tags.push(tag);
-        }
+        let position = tags.len();
+        tags.entry(tag).or_insert(position);
         Ok(())
     }
 
@@ -675,6 +672,9 @@ impl DumpTables {
     fn attach_tags(&mut self) -> Result<()> {
         for (slot, config) in &mut self.configs {
             if let Some(tags) = self.tags.get(slot) {
+                let mut tags = Vec::from_iter(tags);
+                tags.sort_by_key(|(_, position)| **position);
+                let tags = Vec::from_iter(tags.into_iter().map(|(tag, _)| tag.as_str()));
                 config.attributes.tags = Some(tags.join(",").into());
                 archive::check(config).with_context(|| format!("the tags of {}", config.key))?;
             }

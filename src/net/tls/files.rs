@@ -1,10 +1,11 @@
 //! The PEM files with certificates and keys.
 
 use std::{
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
+use roster_platform::input;
 use thiserror::Error;
 use tokio_rustls::rustls::{
     self, RootCertStore,
@@ -33,6 +34,14 @@ pub enum TlsError {
         /// The file.
         path: PathBuf,
         /// The error of the system.
+        cause: io::Error,
+    },
+    /// A file is binary, or has a legacy encoding.
+    #[error("cannot read {path}: {cause}. It must be a PEM file, not DER or PKCS #12")]
+    NotText {
+        /// The file.
+        path: PathBuf,
+        /// Where it is not text.
         cause: io::Error,
     },
     /// A command has no CA to check the node's certificate with.
@@ -190,10 +199,14 @@ pub fn roots_in(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(path).map_err(|cause| TlsError::Read {
-        path: path.to_owned(),
-        cause,
-    })
+    let path = path.to_owned();
+    match input::read_small_file(&path) {
+        Ok(text) => Ok(text.into_bytes()),
+        Err(cause) if cause.kind() == io::ErrorKind::InvalidData => {
+            Err(TlsError::NotText { path, cause })
+        }
+        Err(cause) => Err(TlsError::Read { path, cause }),
+    }
 }
 
 /// Parses the certificates in `pem`. Fails if there is none, or any part is malformed. `path` is
@@ -266,6 +279,8 @@ impl Renewal {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use rcgen::{CertifiedKey, KeyPair, generate_simple_self_signed};
     use tempfile::TempDir;
 

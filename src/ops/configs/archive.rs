@@ -3,7 +3,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Display,
+    fmt::{self, Display},
     io::{Cursor, Read, Write},
 };
 
@@ -11,12 +11,16 @@ use compact_str::{CompactString, CompactStringExt};
 use roster_model::{
     ChangedBy, Config, ConfigAttributes, ConfigFormat, ConfigKey, limits::CONFIG_BYTES,
 };
+use roster_platform::input;
 use roster_runtime::connection::{BudgetError, RequestMemory};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 use zip::{ZipArchive, ZipWriter, result::ZipError, write::SimpleFileOptions};
 
-use crate::configs::batch::bytes_in_batch;
+use crate::configs::{
+    batch::bytes_in_batch,
+    layout::{self, NAMESPACE_FILE},
+};
 
 /// An index may have so many bytes for each file: enough for the longest names and attributes.
 const INDEX_ENTRY_BYTES: usize = 2 * 1024;
@@ -48,7 +52,7 @@ impl ArchiveLimits {
     pub const LOCAL: Self = Self {
         files: usize::MAX,
         bytes: usize::MAX / 2,
-        config_bytes: usize::MAX,
+        config_bytes: CONFIG_BYTES,
     };
 }
 
@@ -103,8 +107,74 @@ pub enum ArchiveError {
 pub struct ConfigArchive {
     /// In the order of the zip.
     pub configs: Vec<Config>,
-    /// Files that are no configs, and entries of the index without a file, in the words of Nacos.
-    pub unrecognized: Vec<String>,
+    /// Files that are not imported, and entries of the index without a file.
+    pub unrecognized: Vec<Unrecognized>,
+}
+
+/// Why an item of an archive is not imported, with its path. It is displayed in the words of Nacos.
+#[derive(Debug)]
+pub enum Unrecognized {
+    /// The path is not `GROUP/dataId`.
+    Misplaced(String),
+    /// The YAML index does not list the file.
+    Unlisted(String),
+    /// The file is empty.
+    Empty(String),
+    /// The YAML index lists a file that the zip does not have.
+    Missing(String),
+    /// [`NAMESPACE_FILE`] does not name the namespace of the import.
+    OtherNamespace,
+}
+
+impl Display for Unrecognized {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Misplaced(name) => out.write_str(name),
+            Self::Unlisted(name) => write!(out, "Item not found in metadata: {name}"),
+            Self::Empty(name) => write!(out, "Item is empty: {name}"),
+            Self::Missing(name) => write!(out, "Item not found in file: {name}"),
+            Self::OtherNamespace => out.write_str(NAMESPACE_FILE),
+        }
+    }
+}
+
+impl Unrecognized {
+    /// Fails if the item looks like a config, or like a declaration of the namespace.
+    fn check(&self) -> Result<(), ArchiveError> {
+        let (name, problem) = match self {
+            Self::Missing(_) => return Ok(()),
+            Self::OtherNamespace => {
+                let problem = "it does not name the namespace of this import";
+                return Err(invalid(NAMESPACE_FILE, problem));
+            }
+            Self::Misplaced(name) => (name, None),
+            Self::Unlisted(name) => (
+                name,
+                Some(".metadata.yml does not list it; add it there, or remove the file"),
+            ),
+            Self::Empty(name) => (name, Some("a config cannot be empty; remove the file")),
+        };
+
+        let (folders, file) = name.rsplit_once('/').unwrap_or(("", name));
+        let is_visible = !file.starts_with('.') && !layout::is_of_tool(folders, file);
+        match problem {
+            Some(problem) if is_visible => Err(invalid(name, problem)),
+            _ => layout::check_left_out(name).map_err(|error| invalid(name, error)),
+        }
+    }
+}
+
+impl ConfigArchive {
+    /// Fails if an import would leave out a file that should take effect. The Nacos API skips this
+    /// check, because Nacos imports the rest and reports such files.
+    pub fn check_complete(&self) -> Result<(), ArchiveError> {
+        self.unrecognized.iter().try_for_each(Unrecognized::check)
+    }
+
+    /// Describes each item that is not imported.
+    pub fn describe_unrecognized(&self) -> Vec<String> {
+        self.unrecognized.iter().map(ToString::to_string).collect()
+    }
 }
 
 #[derive(Serialize, Deserialize)]
@@ -282,9 +352,9 @@ impl ArchiveIndex {
         }
 
         let mut index = Self::default();
-        // As in Java, a lone CR ends a line. An editor may have added a byte order mark.
+        // As in Java, a lone CR ends a line.
         let lines = lines.unwrap_or_default();
-        for line in lines.trim_start_matches('\u{feff}').split(['\r', '\n']) {
+        for line in lines.split(['\r', '\n']) {
             if let Some((key, app)) = line.split_once('=') {
                 index.apps.insert(key.to_owned(), app.to_owned());
             }
@@ -348,7 +418,9 @@ fn take_index_file(
         return Ok(None);
     };
     let max_bytes = zip.limits.files.saturating_mul(INDEX_ENTRY_BYTES);
-    zip.unpack(&files.remove(position), max_bytes).map(Some)
+    let bytes = zip.unpack(&files.remove(position), max_bytes)?;
+    let text = input::decode(&bytes).map_err(|error| invalid(name, error))?;
+    Ok(Some(text.content))
 }
 
 /// The key of a config in an index of the format [`IndexFormat::Lines`], such as
@@ -444,25 +516,35 @@ impl<'a> Unpacker<'a> {
         })
     }
 
-    /// The files in their order, without folders. Rejects paths that lead out of the zip.
+    /// The files in their order, without folders, and with paths such as `GROUP/dataId`. Rejects
+    /// paths that lead out of the zip, and two spellings of one path.
     fn list_files(&mut self) -> Result<Vec<PackedFile>, ArchiveError> {
         let mut files = Vec::new();
         for number in 0..self.zip.len() {
             let file = self.zip.by_index_raw(number)?;
             let name = file.name()?.into_owned();
-            if name.starts_with('/') || name.split(['/', '\\']).any(|part| part == "..") {
+            if name.starts_with(['/', '\\']) || name.split(['/', '\\']).any(|part| part == "..") {
                 return Err(invalid(&name, "its name leads out of the zip"));
             }
             if !file.is_dir() {
+                // PowerShell 5 writes backslashes, and `tar -a` begins each path with `./`.
+                let parts = name.split(['/', '\\']).filter(|part| *part != ".");
+                let name = Vec::from_iter(parts).join("/");
                 files.push(PackedFile { number, name });
             }
         }
+
+        let names: BTreeSet<_> = files.iter().map(|file| &file.name).collect();
+        if names.len() < files.len() {
+            return Err(ArchiveError::Directory);
+        }
+        remove_outer_folder(&mut files);
         Ok(files)
     }
 
-    /// The text of a file with at most `max_bytes`. The limits apply to the bytes that are really
+    /// The bytes of a file with at most `max_bytes`. The limits apply to the bytes that are really
     /// unpacked, because a zip bomb may lie about its sizes.
-    fn unpack(&mut self, file: &PackedFile, max_bytes: usize) -> Result<String, ArchiveError> {
+    fn unpack(&mut self, file: &PackedFile, max_bytes: usize) -> Result<Vec<u8>, ArchiveError> {
         let PackedFile { number, name } = file;
 
         // Read one byte more than fits, to notice that a limit is exceeded.
@@ -479,8 +561,30 @@ impl<'a> Unpacker<'a> {
             .room
             .checked_sub(content.len())
             .ok_or(ArchiveError::TooLarge(self.limits))?;
+        Ok(content)
+    }
+}
 
-        String::from_utf8(content).map_err(|_| invalid(name, "it is not valid UTF-8"))
+/// Removes the folder around an export that was zipped with its folder. Only an index shows that
+/// such a folder is not a group.
+fn remove_outer_folder(files: &mut [PackedFile]) {
+    let indexes = [IndexFormat::Lines, IndexFormat::Yaml].map(IndexFormat::file_name);
+    let Some(prefix) = files.iter().find_map(|file| {
+        let (folder, name) = file.name.split_once('/')?;
+        indexes.contains(&name).then(|| format!("{folder}/"))
+    }) else {
+        return;
+    };
+
+    let has_all_files = files.iter().all(|PackedFile { name, .. }| {
+        name.starts_with(&prefix) || name.starts_with("__MACOSX/") || name == ".DS_Store"
+    });
+    if has_all_files {
+        for file in files {
+            if let Some(inner) = file.name.strip_prefix(&prefix) {
+                file.name = inner.to_owned();
+            }
+        }
     }
 }
 
@@ -515,8 +619,17 @@ pub fn read(
     let mut archive = ConfigArchive::default();
     for file in &files {
         let name = file.name.as_str();
+        if name == NAMESPACE_FILE {
+            let declared = input::decode(&zip.unpack(file, limits.config_bytes)?);
+            if !declared.is_ok_and(|text| text.content.trim() == namespace) {
+                archive.unrecognized.push(Unrecognized::OtherNamespace);
+            }
+            continue;
+        }
         let Some((group, id)) = index.split_config_name(name) else {
-            archive.unrecognized.push(name.to_owned());
+            archive
+                .unrecognized
+                .push(Unrecognized::Misplaced(name.into()));
             continue;
         };
 
@@ -534,12 +647,15 @@ pub fn read(
         if index.has_yaml && entry.is_none() {
             archive
                 .unrecognized
-                .push(format!("Item not found in metadata: {name}"));
+                .push(Unrecognized::Unlisted(name.into()));
             continue;
         }
-        let text = zip.unpack(file, limits.config_bytes)?;
+
+        // A content is stored byte for byte, so that it keeps the MD5 that it had in Nacos.
+        let text = String::from_utf8(zip.unpack(file, limits.config_bytes)?)
+            .map_err(|_| invalid(name, "it is not UTF-8 text; save it as UTF-8"))?;
         if text.is_empty() {
-            archive.unrecognized.push(format!("Item is empty: {name}"));
+            archive.unrecognized.push(Unrecognized::Empty(name.into()));
             continue;
         }
 
@@ -552,10 +668,8 @@ pub fn read(
     }
 
     // Each file has taken its entry out of the index, so the remaining entries have no file.
-    for name in index.entries.keys() {
-        archive
-            .unrecognized
-            .push(format!("Item not found in file: {name}"));
+    for name in index.entries.into_keys() {
+        archive.unrecognized.push(Unrecognized::Missing(name));
     }
     Ok(archive)
 }

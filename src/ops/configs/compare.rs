@@ -4,9 +4,10 @@
 //! estimated before it begins. If that is too much, a coarse diff takes its place: one change, from the
 //! first line that differs to the last.
 
-use std::ops::Range;
+use std::{collections::HashMap, ops::Range};
 
 use imara_diff::{Algorithm, Diff, Hunk, InternedInput};
+use roster_platform::input::BYTE_ORDER_MARK;
 use roster_schema::{ContentDiff, DiffHunk, DiffLine};
 
 /// Unchanged lines around each change.
@@ -86,9 +87,10 @@ fn differing_lines(input: &InternedInput<&str>) -> Hunk {
 /// Shows the first lines of `change` as removed and as added.
 fn build_coarse_hunk(input: &InternedInput<&str>, change: Hunk) -> DiffHunk {
     let header = format!(
-        "@@ -{} +{} @@ too large to compare; at most {COARSE_LINES} lines of each side are shown",
+        "@@ -{} +{} @@ too large to compare; at most {COARSE_LINES} lines of each side are shown{}",
         span(&change.before),
-        span(&change.after)
+        span(&change.after),
+        describe_invisible_changes(input, std::slice::from_ref(&change))
     );
 
     let mut lines = Vec::new();
@@ -142,9 +144,55 @@ fn build_hunk(input: &InternedInput<&str>, changes: &[Hunk]) -> DiffHunk {
         lines.push(diff_line(input, Some(old), Some(new)));
     }
 
+    let notes = describe_invisible_changes(input, changes);
     DiffHunk {
-        header: format!("@@ -{} +{} @@", span(&old_lines), span(&new_lines)),
+        header: format!("@@ -{} +{} @@{notes}", span(&old_lines), span(&new_lines)),
         lines,
+    }
+}
+
+/// Says why removed and added lines that look alike are different. Empty if there are none.
+fn describe_invisible_changes(input: &InternedInput<&str>, changes: &[Hunk]) -> String {
+    let mut removed = HashMap::new();
+    for old in changes.iter().flat_map(|change| change.before.clone()) {
+        let line = input.interner[input.before[old as usize]];
+        removed.insert(visible_part(line), line);
+    }
+
+    let mut notes = Vec::new();
+    for new in changes.iter().flat_map(|change| change.after.clone()) {
+        let line = input.interner[input.after[new as usize]];
+        let Some(&old) = removed.get(visible_part(line)) else {
+            continue;
+        };
+
+        let (from, to) = (line_ending(old), line_ending(line));
+        let ending = (from != to).then(|| format!(" (line ending: {from} to {to})"));
+        let mark = match [old, line].map(|line| line.starts_with(BYTE_ORDER_MARK)) {
+            [true, false] => Some(" (byte order mark removed)".to_owned()),
+            [false, true] => Some(" (byte order mark added)".to_owned()),
+            _ => None,
+        };
+        for note in mark.into_iter().chain(ending) {
+            if !notes.contains(&note) {
+                notes.push(note);
+            }
+        }
+    }
+    notes.concat()
+}
+
+fn visible_part(line: &str) -> &str {
+    line.trim_start_matches(BYTE_ORDER_MARK)
+        .trim_end_matches(['\r', '\n'])
+}
+
+fn line_ending(line: &str) -> &'static str {
+    match line.as_bytes() {
+        [.., b'\r', b'\n'] => "CRLF",
+        [.., b'\n'] => "LF",
+        [.., b'\r'] => "CR",
+        _ => "none",
     }
 }
 
@@ -241,6 +289,18 @@ mod tests {
             budget.compare("a", "b").lines,
             ["@@ -1,1 +1,1 @@", "- a", "+ b"]
         );
+    }
+
+    #[test]
+    fn the_header_names_invisible_changes() {
+        for (before, after, note) in [
+            ("a\nb\n", "a\r\nx\r\n", "(line ending: LF to CRLF)"),
+            ("a\nb", "a\nb\n", "(line ending: none to LF)"),
+            ("\u{feff}a\nb\n", "a\nb\n", "(byte order mark removed)"),
+        ] {
+            let header = &compare(before, after).hunks[0].header;
+            assert_eq!(*header, format!("@@ -1,2 +1,2 @@ {note}"));
+        }
     }
 
     #[test]

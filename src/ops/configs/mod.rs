@@ -4,12 +4,13 @@
 //! all nodes who has which content, `compare.rs` shows how two contents differ, and `merge.rs`
 //! combines two edits. `changes.rs` finds changes by their time, and those before a failure.
 //! `promotion.rs` tells whether a gray release lacks a change of its config, and `revert.rs` finds
-//! the changes of one request.
+//! the changes of one request. `layout.rs` says which files of a directory or a zip may be left out.
 
 pub mod archive;
 pub mod batch;
 pub mod changes;
 pub mod compare;
+pub mod layout;
 pub(crate) mod listeners;
 pub mod merge;
 mod promotion;

@@ -9,8 +9,11 @@ use std::{
 };
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use roster_platform::durable;
-use roster_platform::files::{copy_owner, set_private_umask};
+use roster_platform::{
+    durable,
+    files::{copy_owner, set_private_umask},
+    input,
+};
 use thiserror::Error;
 
 use crate::encryption::{EncryptionKey, KEY_BYTES, random};
@@ -61,8 +64,8 @@ pub struct MissingKey {
 impl KeyRing {
     /// Reads a key file. It must have at least one key.
     pub fn load(path: &Path) -> Result<Self, KeyFileError> {
-        let text =
-            fs::read_to_string(path).map_err(|cause| KeyFileError::Io(path.to_owned(), cause))?;
+        let text = input::read_small_file(path)
+            .map_err(|cause| KeyFileError::Io(path.to_owned(), cause))?;
         let ring = Self::parse(path, &text)?;
         if ring.0.is_empty() {
             Err(KeyFileError::Empty(path.to_owned()))
@@ -112,8 +115,10 @@ impl KeyRing {
         let failed = |cause| KeyFileError::Io(path.to_owned(), cause);
 
         // A damaged file is left as it is.
-        let old = durable::read(path).map_err(failed)?;
-        let text = String::from_utf8_lossy(old.as_deref().unwrap_or_default());
+        let text = match input::read_small_file(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+            text => text.map_err(failed)?,
+        };
         Self::parse(path, &text)?;
 
         let secret: [u8; KEY_BYTES] = random().map_err(failed)?;

@@ -110,6 +110,11 @@ fn a_broken_dump_names_its_line() {
         ("'nacos', 1, 1);", "'nac", 12),
         (", 1, 1);", "", 12),
         (", 1, 1);", ", 1, 1)", 12),
+        (
+            "INSERT INTO tenant",
+            "INSERT INTO config_info SELECT * FROM tenant",
+            12,
+        ),
         ("INSERT INTO tenant", "INSRT INTO tenant", 12),
     ] {
         let error = format!(

@@ -230,3 +230,58 @@ fn the_old_index_may_have_any_line_endings() {
     );
     assert_eq!(apps, [Some("one"), Some("two"), Some("three")]);
 }
+
+const INDEX: &[u8] = b"metadata: [{group: g, dataId: a, type: json}]";
+
+#[test]
+fn paths_may_be_written_as_any_zip_tool_does() {
+    for (index, config) in [
+        (".metadata.yml", "g\\a"),
+        ("./.metadata.yml", "./g/a"),
+        ("export/.metadata.yml", "export/g/a"),
+        (".\\export\\.metadata.yml", ".\\export\\g\\a"),
+    ] {
+        let files = [(index, INDEX), (config, b"1"), ("__MACOSX/x/g/._a", b"x")];
+        let archive = parse(&zipped(&files)).expect(config);
+        archive.check_complete().expect(config);
+
+        assert_eq!(archive.configs.len(), 1, "{config}");
+        assert_eq!(archive.configs[0].key.to_string(), "dev:g:a");
+        assert_eq!(archive.configs[0].attributes.format, ConfigFormat::Json);
+    }
+
+    let twice = zipped(&[("g/a", b"1"), ("g\\a", b"2")]);
+    assert!(matches!(parse(&twice), Err(ArchiveError::Directory)));
+}
+
+#[test]
+fn only_files_without_an_effect_may_be_left_out() {
+    let check = |name, content: &[u8]| {
+        let zip = zipped(&[(".metadata.yml", INDEX), ("g/a", b"1"), (name, content)]);
+        parse(&zip).expect(name).check_complete()
+    };
+
+    for name in [
+        "README.md",
+        "g/.gitkeep",
+        ".git/config",
+        ".git/refs/x",
+        ".namespace",
+    ] {
+        check(name, b"dev\r\n").expect(name);
+    }
+    for (name, cause) in [
+        ("g/added", "does not list it"),
+        ("stray.YML", "has no group"),
+        ("export/g/b", "\"export\" and \"g\" is extra"),
+        ("g/.b.yaml", "hidden"),
+        (".namespace", "does not name the namespace"),
+        ("g/.namespace", "declaration of the namespace"),
+    ] {
+        let error = check(name, b"prod").expect_err(name).to_string();
+        assert!(error.contains(name) && error.contains(cause), "{error}");
+    }
+
+    let empty = parse(&zipped(&[("g/a", b"")])).expect("readable");
+    assert!(empty.check_complete().is_err());
+}

@@ -290,11 +290,12 @@ pub(super) fn import(call: &NacosCall<'_>) -> Result<NextStep, NacosError> {
             ));
         }
 
+        let unrecognized = archive.describe_unrecognized();
         let imported = api
             .configs()
             .import_configs(&sender, &namespace, archive.configs, policy)
             .await;
-        import_response(imported, &archive.unrecognized, "import success", version)
+        import_response(imported, &unrecognized, "import success", version)
     }))
 }
 
