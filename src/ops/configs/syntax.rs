@@ -1,6 +1,8 @@
 //! Checks the syntax of a config by its format, before a person saves it.
 
+mod comments;
 mod spring_yaml;
+mod yaml;
 
 use std::ops::Range;
 
@@ -9,6 +11,7 @@ use quick_xml::{
     events::{BytesStart, Event},
 };
 use roster_model::ConfigFormat;
+use roster_platform::input::BYTE_ORDER_MARK;
 use roster_schema::SyntaxError;
 use serde::de::IgnoredAny;
 
@@ -30,16 +33,23 @@ impl Mistake {
             problem: problem.to_owned(),
         }
     }
+
+    /// The problem of a text that may be valid, but exceeds a limit of the check.
+    fn beyond_limit(limit: &str) -> String {
+        format!("the syntax check is limited to {limit}; simplify the config, or skip the check")
+    }
 }
 
 /// Checks the syntax of a config's content, and returns the first mistake that the usual parsers of
-/// its format would reject. A leading byte order mark is ignored. Text and HTML are valid unless
-/// they have an unresolved merge conflict.
+/// its format would reject. Text and HTML are valid unless they have an unresolved merge conflict.
 pub fn check(format: ConfigFormat, text: &str) -> Result<(), SyntaxError> {
-    let text = text.trim_start_matches('\u{feff}');
     let checked = check_conflict_markers(format, text).and_then(|()| match format {
         ConfigFormat::Text | ConfigFormat::Html => Ok(()),
-        ConfigFormat::Yaml => check_yaml(text),
+        // JSON parsers fail, and Java makes the mark a part of the first key.
+        ConfigFormat::Json | ConfigFormat::Properties if text.starts_with(BYTE_ORDER_MARK) => {
+            Err(Mistake::at(text, 0, "remove the invisible byte order mark"))
+        }
+        ConfigFormat::Yaml => yaml::check(text),
         ConfigFormat::Json => check_json(text),
         ConfigFormat::Properties => check_properties(text),
         ConfigFormat::Xml => check_xml(text),
@@ -94,6 +104,12 @@ fn check_toml(text: &str) -> Result<(), Mistake> {
         return Ok(());
     };
     let offset = error.span().unwrap_or_default().start;
+
+    // The parser has no kinds of errors, and its depth is fixed.
+    if error.message().contains("recursion") {
+        let problem = Mistake::beyond_limit("80 levels of nesting");
+        return Err(Mistake::at(text, offset, &problem));
+    }
     Err(Mistake::at(text, offset, error.message()))
 }
 
@@ -107,38 +123,9 @@ fn without_position(error: &impl ToString) -> String {
     message
 }
 
-/// Checks YAML syntax as Spring does: a config may have several documents, but no duplicate key.
-fn check_yaml(text: &str) -> Result<(), Mistake> {
-    // Accept valid YAML that the parser rejects by default: `.inf` and `.nan`, `!!binary` values
-    // that are not UTF-8, and many aliases of one anchor.
-    let options = serde_saphyr::options! {
-        non_finite_float_policy: serde_saphyr::NonFiniteFloatPolicy::PassThrough,
-        ignore_binary_tag_for_string: true,
-        budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
-    };
-    let Err(error) = serde_saphyr::from_multiple_with_options::<IgnoredAny>(text, options) else {
-        return spring_yaml::check(text);
-    };
-
-    // Cut off the parser's advice about its options, which is useless to the author of a config.
-    let mut problem = without_position(error.without_snippet());
-    if let Some(end) = problem.find(", set Duplicate") {
-        problem.truncate(end);
-    }
-
-    let (line, column) = match error.location() {
-        Some(at) => (at.line() as usize, at.column() as usize),
-        None => (1, 1),
-    };
-    Err(Mistake {
-        line,
-        column,
-        problem,
-    })
-}
-
-/// Checks JSON syntax.
+/// Checks JSON syntax. Comments are accepted, as in Spring Cloud Alibaba.
 fn check_json(text: &str) -> Result<(), Mistake> {
+    let text = &*comments::strip_json(text);
     let Err(error) = serde_json::from_str::<IgnoredAny>(text) else {
         return Ok(());
     };
@@ -150,6 +137,19 @@ fn check_json(text: &str) -> Result<(), Mistake> {
         .map(str::len)
         .sum();
     let offset = line_start + error.column().saturating_sub(1);
+
+    // The parser blames the bracket after a trailing comma.
+    let (before, rest) = text.split_at(text.floor_char_boundary(offset));
+    if rest.starts_with([']', '}'])
+        && !error.is_eof()
+        && let Some(before_comma) = before.trim_end().strip_suffix(',')
+    {
+        return Err(Mistake::at(
+            text,
+            before_comma.len(),
+            "remove this trailing comma",
+        ));
+    }
     Err(Mistake::at(text, offset, &without_position(&error)))
 }
 
@@ -190,6 +190,8 @@ fn is_hex(digits: &str) -> bool {
 /// Checks that XML is well-formed, including rules that quick-xml does not enforce, such as a
 /// single root element.
 fn check_xml(text: &str) -> Result<(), Mistake> {
+    // XML allows a byte order mark, but the reader's offsets do not count it.
+    let text = text.trim_start_matches(BYTE_ORDER_MARK);
     let mut reader = quick_xml::Reader::from_str(text);
     reader.config_mut().check_comments = true;
     let mut checker = XmlChecker {
@@ -313,7 +315,14 @@ mod tests {
             (Yaml, "rules:\n- !SHARDING\n  tables: {}\n- !SINGLE\n"),
             (Yaml, &format!("a: &a 1\nb:\n{}", "- *a\n".repeat(150))),
             (Yaml, "# only a comment\n"),
-            (Json, "\u{feff}[{\"resource\": \"名\"}]"),
+            (Yaml, "\u{feff}# note\na: 1\n"),
+            (Xml, "\u{feff}<?xml version=\"1.0\"?><a b=\"名\"/>"),
+            (Toml, "\u{feff}a = 1\n"),
+            (Json, "[{\"resource\": \"名\"}]"),
+            (
+                Json,
+                "{\r// 秒\r\"a\"/* \" **/: \"http://x/*\\\"//\"} // end",
+            ),
             (
                 Properties,
                 "# c:\\users\npath=c:\\\\users\nname=\\u540d\nnothing\n",
@@ -349,6 +358,14 @@ mod tests {
             (Properties, "#\ra=c:\\users", (1, 7)),
             (Text, "<<<<<<< HEAD\na\n=======\nb\n>>>>>>> main\n", (1, 1)),
             (Json, "{\n \"名\": x}", (2, 7)),
+            (Json, "/* a\n名 */ {\"a\": x}", (2, 12)),
+            (Json, "{\"a\": 1 /* b}", (1, 9)),
+            (Json, "{\"a\": 1,\n}", (1, 8)),
+            (Json, "[1, ]", (1, 3)),
+            (Json, "{# a\n}", (1, 2)),
+            (Json, "\u{feff}{}", (1, 1)),
+            (Properties, "\u{feff}a=1", (1, 1)),
+            (Yaml, "a: \"名\"# 名\nb: c: d\n", (2, 5)),
             (Properties, "a=1\n名=c:\\users", (2, 5)),
             (Xml, "<a>\n <b></c>\n</a>", (2, 5)),
             (Xml, "<a>\n <b>", (2, 2)),
@@ -368,6 +385,50 @@ mod tests {
                 !error.message.contains("line") && !error.message.contains("Policy"),
                 "{error}"
             );
+        }
+    }
+
+    #[test]
+    fn many_merge_keys_anchors_and_documents_are_valid() {
+        let merges = (0..12_000).map(|key| format!("k{key}: {{<<: *base}}\n"));
+        for text in [
+            format!("base: &base {{a: 1}}\n{}", String::from_iter(merges)),
+            "- &a 1\n- *a\n".repeat(51_000),
+            "---\na: 1\n".repeat(2_000),
+        ] {
+            assert_eq!(check(Yaml, &text), Ok(()));
+        }
+    }
+
+    #[test]
+    fn an_error_names_the_exceeded_limit() {
+        let nested = |depth: usize| format!("{}{}", "[".repeat(depth), "]".repeat(depth));
+        let list = |item: &str, count: usize| format!("[{}]", format!("{item},").repeat(count));
+        let aliases = |value: &str| format!("a: &a {value}\nb: {}", list("*a", 1_001));
+        let anchored = format!(
+            "{}{}{}",
+            "&a [".repeat(50),
+            list("1", 21_000),
+            "]".repeat(50)
+        );
+
+        assert_eq!(check(Yaml, &nested(64)), Ok(()));
+        assert_eq!(check(Toml, &format!("a = {}", nested(80))), Ok(()));
+        for (format, text, limit) in [
+            (Yaml, nested(65), "64 levels"),
+            (Yaml, nested(300), "64 levels"),
+            (
+                Yaml,
+                aliases(&list("1", 1_000)),
+                "1000000 keys and values, with",
+            ),
+            (Yaml, aliases(&"x".repeat(70_000)), "64 MiB"),
+            (Yaml, anchored, "1000000 keys and values under anchors"),
+            (Toml, format!("a = {}", nested(81)), "80 levels"),
+            (Toml, format!("{}a = 1", "a.".repeat(80)), "80 levels"),
+        ] {
+            let error = check(format, &text).expect_err(limit);
+            assert!(error.message.contains(limit), "{limit}: {error}");
         }
     }
 

@@ -164,10 +164,17 @@ mod tests {
     // The source of both tables is `YamlPropertySourceLoader` of Spring Boot 2.7.18 with SnakeYAML
     // 1.30, on OpenJDK 17. `findings/spring-rejects-valid-yaml.sh` shows how to run it.
     //
-    // Known differences: Spring loads `a: "x"# c` and `a: !!timestamp 2020-01-01`, which our parser
-    // rejects. It does not load `a: <<`, `a: ._`, `a: &x.y 1` or a custom tag on a collection.
+    // Known differences: Spring loads `a: !!timestamp 2020-01-01`, which our parser rejects.
+    // It does not load `a: <<`, `a: ._`, `a: &x.y 1` or a custom tag on a collection.
 
     const LOADED: &[&str] = &[
+        "a: \"x\"# c",
+        "a: 'x'# it's\nb: \"y\"#\tc\nc: 1",
+        "a: [1]# c",
+        "a: {b: 1}# c",
+        "a: [1,# c\n 2]",
+        "a: [# c\n \"x\"# d\n ]",
+        "key[#1]: \"x\"# c\nkey[#2]: x\"#y",
         "a: 1\t# c",
         "a: 1 \t# c",
         "a: 1\t",
@@ -220,6 +227,8 @@ mod tests {
     ];
 
     const NOT_LOADED: &[&str] = &[
+        "a: |# c\n  x",
+        "a: \"x\"# c\nb: x\"#y: z",
         "a:\t1",
         "a: \t1",
         "a:\t\n  b: 1",
