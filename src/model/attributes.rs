@@ -68,6 +68,17 @@ impl Attributes {
     }
 }
 
+/// The name that a client reports, unless it is a placeholder. SDKs send `unknown` or `-` if they
+/// have no name.
+pub fn known_name(name: &str) -> Option<&str> {
+    Some(name).filter(|name| !matches!(*name, "" | "-" | "unknown"))
+}
+
+/// Whether both names are known, and differ.
+pub fn are_different_names(one: &str, other: &str) -> bool {
+    known_name(one).is_some() && known_name(other).is_some() && one != other
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

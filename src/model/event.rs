@@ -67,6 +67,9 @@ pub enum EventKind {
         /// The application in the instance's metadata, or empty.
         #[serde(default, skip_serializing_if = "str::is_empty")]
         app: CompactString,
+        /// The application that the client named, or empty.
+        #[serde(default, skip_serializing_if = "str::is_empty")]
+        client_app: CompactString,
         healthy: bool,
     },
     /// A health check found out that an instance works, or not.

@@ -77,7 +77,7 @@ pub use acl::{
     matches_pattern,
 };
 pub use ai::{EntryKey, EntryKind, EntryName, EntryPart, JsonObject, Release, check_entry_version};
-pub use attributes::Attributes;
+pub use attributes::{Attributes, are_different_names, known_name};
 pub use audit::{AuditRecord, AuditedRequest};
 pub use cause::{Cause, CloseReason, Requester};
 pub use client_id::ClientId;

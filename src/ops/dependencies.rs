@@ -16,7 +16,7 @@ use std::{
 use compact_str::CompactString;
 use roster_auth::{Authorized, Principal};
 use roster_engine::registry::{Subscription, Views};
-use roster_model::ServiceKey;
+use roster_model::{ServiceKey, known_name};
 use roster_schema::DependencyEntry;
 use roster_wire::{
     peer::{decode_service, encode_service},
@@ -138,11 +138,7 @@ fn caller_name(subscription: &Subscription) -> &str {
 
 /// The application of a client, or its IP address if it has named none.
 pub(crate) fn app_or_ip<'a>(app: &'a str, ip: &'a str) -> &'a str {
-    match app {
-        // Java clients without a name call themselves "unknown" or "-".
-        "" | "-" | "unknown" => ip,
-        app => app,
-    }
+    known_name(app).unwrap_or(ip)
 }
 
 /// Sums up what all nodes answered about the requested service with this index.

@@ -584,6 +584,7 @@ fn events() -> Vec<Event> {
             cause: cause(),
             zone: "z".into(),
             app: "".into(),
+            client_app: "".into(),
             healthy: true,
         },
         EventKind::Set {

@@ -284,3 +284,47 @@ async fn a_config_is_named_only_to_those_who_may_read_it() {
     }
     node.stop().await;
 }
+
+#[tokio::test]
+async fn a_config_is_not_blamed_for_another_application_on_the_host() {
+    let node = EmbeddedNode::start().await;
+    let config = json!({"group": "DEFAULT_GROUP", "dataId": "billing.yaml", "md5": ""});
+    let listen = json!({"listen": true, "configListenContexts": [config]});
+    let listener = Session::of_app(&node, "billing").await;
+    call_signed(&listener, "ConfigBatchListenRequest", &listen, "").await;
+
+    // The application of the last provider is unknown, so it may be the listener.
+    let mut processes = vec![listener];
+    for (service, app, port) in [
+        ("bills", "billing", 1),
+        ("orders", "shop", 2),
+        ("mail", "unknown", 3),
+    ] {
+        let provider = Session::of_app(&node, app).await;
+        let instance = json!({"ip": "127.0.0.1", "port": port});
+        let register = json!({"type": "registerInstance", "instance": instance});
+        call_signed(&provider, "InstanceRequest", &named(service, register), "").await;
+        processes.push(provider);
+    }
+    let change = json!({"dataId": "billing.yaml", "content": "a: 1"});
+    assert_eq!(
+        post_json(&node, "/roster/v1/configs/content", "", &change).await,
+        200
+    );
+    drop(processes);
+
+    let answer = async |service: &str| {
+        let target = format!("/roster/v1/explain?service={service}");
+        node.get(&target).await["answer"].to_string()
+    };
+    eventually("the change is a probable cause", async || {
+        answer("bills").await.contains("received this change")
+            && answer("mail").await.contains("received this change")
+            && node.connections().await == 0
+            && !answer("orders").await.contains("is registered")
+    })
+    .await;
+    let other = answer("orders").await;
+    assert!(!other.contains("received this change"), "{other}");
+    node.stop().await;
+}

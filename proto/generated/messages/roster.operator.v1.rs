@@ -534,6 +534,9 @@ pub struct DepartedListener {
     /// When it left, or when its last long poll was answered, in milliseconds since 1970.
     #[prost(uint64, tag = "7")]
     pub at: u64,
+    /// The application that it named. May be empty.
+    #[prost(string, tag = "8")]
+    pub app: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AuditRequest {

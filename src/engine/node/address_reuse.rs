@@ -11,7 +11,8 @@ use std::{
 };
 
 use roster_model::{
-    Cause, CloseReason, Fingerprint, Instance, Millis, Now, PublicationId, ServiceKey, Tick, limits,
+    Cause, CloseReason, Fingerprint, Instance, Millis, Now, PublicationId, ServiceKey, Tick,
+    are_different_names, limits,
 };
 
 use crate::{
@@ -251,12 +252,6 @@ fn is_other_program(old: &Publisher, new: &Publisher) -> bool {
         )
         // Spring Cloud names the service after the application.
         || (old_instance.is_from_spring_cloud() && new_instance.is_from_spring_cloud())
-}
-
-/// Whether both names are known, and differ. SDKs send `unknown` or `-` if they have no name.
-fn are_different_names(old: &str, new: &str) -> bool {
-    let is_known = |name: &str| !matches!(name, "" | "-" | "unknown");
-    is_known(old) && is_known(new) && old != new
 }
 
 /// The name of the application in the metadata of a Dubbo interface. Empty for other instances.

@@ -9,7 +9,9 @@ use std::{
 };
 
 use compact_str::CompactString;
-use roster_model::{ClientId, ConfigKey, Recipient, Tick, limits};
+use roster_model::{ClientId, ConfigKey, Tick, limits};
+
+use crate::registry::listener_table::ListeningClient;
 
 /// The most changes, and the most departures, that are remembered.
 const CAPACITY: usize = 10_000;
@@ -23,6 +25,8 @@ pub struct DepartedListener {
     pub address: CompactString,
     /// Its tag for gray releases.
     pub tag: CompactString,
+    /// The application that the client named. May be empty.
+    pub app: CompactString,
     /// `None` for a client over HTTP, which got the change and has not polled this node again.
     pub connection: Option<ClientId>,
 }
@@ -30,13 +34,14 @@ pub struct DepartedListener {
 impl DepartedListener {
     pub(super) fn new(
         key: &Arc<ConfigKey>,
-        recipient: &Recipient,
+        client: &ListeningClient,
         connection: Option<&ClientId>,
     ) -> Self {
         Self {
             key: key.clone(),
-            address: recipient.address.clone(),
-            tag: recipient.tag.clone(),
+            address: client.recipient.address.clone(),
+            tag: client.recipient.tag.clone(),
+            app: client.app.clone(),
             connection: connection.cloned(),
         }
     }
@@ -122,7 +127,7 @@ mod tests {
         for (since, until, is_remembered) in [(0, 11, true), (11, 12, false), (0, 200_000, false)] {
             let mut departures = ListenerDepartures::default();
             departures.note_change(Tick(10), key.clone());
-            let listener = DepartedListener::new(&key, &Recipient::default(), None);
+            let listener = DepartedListener::new(&key, &ListeningClient::default(), None);
             departures.note_departure(Tick(since), Tick(until), listener);
             assert_eq!(departures.after(None).is_some(), is_remembered);
         }

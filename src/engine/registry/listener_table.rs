@@ -162,7 +162,7 @@ impl ListenerTable {
             return;
         };
 
-        let listener = DepartedListener::new(key, &record.client.recipient, Some(client));
+        let listener = DepartedListener::new(key, &record.client, Some(client));
         index.departures.note_departure(record.since, now, listener);
         if record.keys.remove(key) && record.keys.is_empty() {
             index.remove_listener(&id);
@@ -328,7 +328,7 @@ impl ListenerTable {
             let since = record.since;
 
             for key in self.remove_poll(index, &id) {
-                let listener = DepartedListener::new(&key, &client.recipient, None);
+                let listener = DepartedListener::new(&key, &client, None);
                 self.0
                     .lock()
                     .departures

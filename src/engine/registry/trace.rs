@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use compact_str::CompactString;
 use roster_model::{
     Address, Cause, CommittedChange, CommittedKey, CommittedValue, Event, EventKind, HybridTime,
-    Instance, InstanceDiff, Millis, Requester, ServiceKey, limits,
+    Instance, InstanceDiff, Millis, Requester, ServiceKey, known_name, limits,
 };
 
 use crate::registry::{
@@ -393,6 +393,7 @@ fn describe_ended(
     } else {
         cause
     };
+    let client_app = known_name(&old.client.attributes().app).unwrap_or_default();
     let mut new_instances = InstanceFinder::new(new);
 
     for (position, instance) in old.instances().iter().enumerate() {
@@ -403,6 +404,7 @@ fn describe_ended(
                 cause: cause.clone(),
                 zone: instance.zone().into(),
                 app: instance.application().unwrap_or_default().into(),
+                client_app: client_app.into(),
                 healthy: instance.healthy,
             };
             emit(Some(address(instance)), ended);

@@ -57,6 +57,7 @@ fn ended(at: Millis, client: &str, published: Millis, cause: Cause) -> Event {
             cause,
             zone: "".into(),
             app: "".into(),
+            client_app: "".into(),
             healthy: true,
         },
     )

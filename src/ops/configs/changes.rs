@@ -12,7 +12,7 @@ use roster_auth::Principal;
 use roster_engine::{acl::OperationId, configs::Configs};
 use roster_model::{
     Audience, Cause, ChangedBy, CloseReason, Config, ConfigKey, Language, Millis, Recipient,
-    VersionEnd, limits::CONFIG_EFFECT_MILLIS, phrase,
+    VersionEnd, are_different_names, limits::CONFIG_EFFECT_MILLIS, phrase,
 };
 use roster_schema::{ChangeAuthor, ConfigReference, ConfigRollback, ConfigVersion};
 use roster_wire::proto::operator::{DepartedListener, DepartedListenersRequest};
@@ -163,6 +163,11 @@ fn source_of(departure: &Departure) -> Option<&str> {
 
 /// Whether a listener and an instance seem to have been one process.
 fn is_same_process(listener: &DepartedListener, departure: &Departure) -> bool {
+    // An SDK names the same application on all its connections.
+    if are_different_names(&listener.app, &departure.client_app) {
+        return false;
+    }
+
     let tolerance = match departure.cause.as_ref().map(Cause::original) {
         // A node failed, or the client has only reconnected.
         Some(Cause::LeaseOver(_) | Cause::Replaced) => return false,
@@ -360,6 +365,7 @@ impl ConfigOps<'_> {
                     data_id: listener.key.id.to_string(),
                     address: listener.address.into(),
                     tag: listener.tag.into(),
+                    app: listener.app.into(),
                     source: listener.connection.map(|id| id.host_port().0.to_owned()),
                     at,
                 });
@@ -405,6 +411,7 @@ mod tests {
                 cause,
                 zone: "".into(),
                 app: "".into(),
+                client_app: "".into(),
                 healthy: true,
             };
             let departure =

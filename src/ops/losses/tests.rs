@@ -120,6 +120,7 @@ impl Fleet {
             cause,
             zone,
             app: service.split_once(':').unwrap_or_default().0.into(),
+            client_app: "".into(),
             healthy,
         });
     }
@@ -477,6 +478,7 @@ fn the_losses_of_deleted_namespaces_are_evicted_first() {
                 cause: KILLED,
                 zone: "".into(),
                 app: "".into(),
+                client_app: "".into(),
                 healthy: true,
             },
         });

@@ -61,6 +61,8 @@ pub struct Departure {
     pub(super) app: CompactString,
     /// The client that registered the instance, if it has ended.
     pub(crate) client: Option<ClientId>,
+    /// The application that its client named. May be empty.
+    pub(crate) client_app: CompactString,
     /// When the instance was registered. 0 if that is unknown.
     registered: Millis,
     /// Whether it was deregistered, closed its connection, or was drained or disabled before.
@@ -272,6 +274,7 @@ impl Departure {
             zone: CompactString::default(),
             app: CompactString::default(),
             client: None,
+            client_app: CompactString::default(),
             registered: 0,
             is_orderly: kind.cause().is_some_and(is_orderly),
             was_healthy: true,
@@ -284,12 +287,14 @@ impl Departure {
                 cause,
                 zone,
                 app,
+                client_app,
                 healthy,
             } => Some(Self {
                 cause: Some(cause.clone()),
                 zone: zone.clone(),
                 app: app.clone(),
                 client: Some(client.clone()),
+                client_app: client_app.clone(),
                 registered: published.millis(),
                 was_healthy: *healthy,
                 ..unhealthy
@@ -362,6 +367,9 @@ impl Departure {
         self.is_orderly |= view.is_withdrawn(&self.address);
         if let Some(publisher) = view.publisher_at(&self.address) {
             self.registered = publisher.publication.published.millis();
+            if self.client.is_none() {
+                self.client_app = publisher.client.attributes().app.clone();
+            }
         }
         if let Some((_, instance)) = view.instance(&self.address) {
             self.zone = instance.zone().into();

@@ -161,6 +161,7 @@ mod tests {
                 cause,
                 zone: "".into(),
                 app: "".into(),
+                client_app: "".into(),
                 healthy: true,
             };
 

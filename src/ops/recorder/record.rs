@@ -223,6 +223,7 @@ mod tests {
             cause: told,
             zone: "a".into(),
             app: "".into(),
+            client_app: "".into(),
             healthy: true,
         };
         event(at, Some(service), Some(ip), kind)

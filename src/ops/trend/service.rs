@@ -301,6 +301,7 @@ mod tests {
             cause,
             zone: "".into(),
             app: "".into(),
+            client_app: "".into(),
             healthy,
         };
 

@@ -32,6 +32,13 @@ impl Session {
         Self::connect_as(node, &SETUP.replace("Raw-Client:v1", version)).await
     }
 
+    /// Connects as a client that names this application.
+    pub async fn of_app(node: &Node, app: &str) -> Self {
+        let mut setup: serde_json::Value = serde_json::from_str(SETUP).expect("JSON");
+        setup["labels"]["AppName"] = app.into();
+        Self::connect_as(node, &setup.to_string()).await
+    }
+
     /// Connects as `quiet:v1`, a client that acknowledges no list.
     pub async fn quiet(node: &Node) -> Self {
         let ack = |message: &Message| {
