@@ -2,7 +2,7 @@
 //! `assets/charts.js` draws from it.
 
 use compact_str::CompactString;
-use roster_model::{Millis, ResourceKind};
+use roster_model::Millis;
 use roster_schema::{
     ClusterTrendParams, ErrorCode, ServiceName, ServiceTrendParams, TrendMark, endpoints,
 };
@@ -19,6 +19,8 @@ const DAY: Millis = 24 * HOUR;
 /// One graph.
 pub(super) struct Chart {
     pub(super) title: Label,
+    /// Whether it counts all namespaces, whichever the page is about.
+    pub(super) is_cluster_wide: bool,
     /// The label of each line.
     pub(super) series: Vec<Label>,
     /// A time, and the value of each series.
@@ -43,6 +45,7 @@ impl Chart {
     fn new(title: Label, series: Vec<Label>) -> Self {
         Self {
             title,
+            is_cluster_wide: false,
             series,
             rows: Vec::new(),
             marks: Vec::new(),
@@ -122,10 +125,11 @@ impl Charts {
         Ok(Some(charts))
     }
 
-    /// The graphs of the overview: connections, push latency and, if the page is about all of them,
-    /// instances. None if the flight recorder is off.
+    /// The graphs of the overview: connections, push latency, and the instances that its tile
+    /// counts. None if the flight recorder is off.
     pub(super) async fn read_for_cluster(context: &PageContext) -> Result<Option<Self>, PageError> {
         let params = ClusterTrendParams {
+            namespace: context.namespace().into(),
             within_millis: chosen_period(context).into(),
         };
         let trend = context.ask(endpoints::GET_CLUSTER_TREND, &params).await;
@@ -141,19 +145,19 @@ impl Charts {
         );
         for point in trend.points {
             let at = point.at;
-            instances.rows.push((at, vec![Some(point.instance_count)]));
+            instances.rows.push((at, vec![point.instance_count]));
             connections.rows.push((at, vec![Some(point.connections)]));
             latency
                 .rows
                 .push((at, vec![point.max_push_millis, point.mean_push_millis]));
         }
 
-        // The trend counts the whole cluster, and would contradict a tile that counts a part.
-        let principal = &context.principal;
-        let counts_all = (context.namespace() == "*" || context.namespaces.len() <= 1)
-            && !principal.has_filtered_view(ResourceKind::Services, None);
-        let mut charts = Vec::from_iter(counts_all.then_some(instances));
-        charts.extend([connections, latency]);
+        let has_instances = instances.ranges().next().is_some();
+        let mut charts = Vec::from_iter(has_instances.then_some(instances));
+        charts.extend([connections, latency].map(|chart| Chart {
+            is_cluster_wide: true,
+            ..chart
+        }));
         let query = [("namespace", context.param("namespace"))];
         Ok(Some(Self {
             missing_nodes: Some([trend.unresponsive_nodes, trend.down_nodes].concat()),

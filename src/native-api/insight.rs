@@ -10,7 +10,7 @@ use roster_schema::{
     ServiceTrendReport, TrendMark,
 };
 
-use crate::resolve;
+use crate::{resolve, search::may_list};
 
 /// By default, a trend covers this time until now.
 const HOUR: Millis = 3_600_000;
@@ -104,11 +104,16 @@ pub(crate) async fn cluster_trend(
     params: ClusterTrendParams,
 ) -> ApiResult<ClusterTrendReport> {
     let within = parse_period(&params.within_millis)?;
-    let (samples, missing) = context.api.cluster_trend(within).await;
+    let namespaces = counted_namespaces(context, &params.namespace).await?;
+    let shows_instances = namespaces.as_ref().is_none_or(|ids| !ids.is_empty());
+    let trend = context
+        .api
+        .cluster_trend(within, namespaces.unwrap_or_default());
+    let (samples, missing) = trend.await;
 
     let points = samples.iter().map(|sample| ClusterTrendPoint {
         at: sample.at,
-        instance_count: sample.instances,
+        instance_count: sample.instances.filter(|_| shows_instances),
         connections: sample.connections,
         mean_push_millis: sample.push_millis.checked_div(sample.pushes),
         max_push_millis: (sample.pushes > 0).then_some(sample.slowest_push),
@@ -118,4 +123,20 @@ pub(crate) async fn cluster_trend(
         unresponsive_nodes: missing.silent,
         down_nodes: missing.down,
     })
+}
+
+/// The namespaces whose instances a trend counts: the same as in the totals of a search for
+/// services. `None` for all.
+async fn counted_namespaces(context: &Context, wanted: &str) -> ApiResult<Option<Vec<String>>> {
+    if wanted.is_empty() {
+        return Ok(None);
+    }
+
+    let mut namespaces = match resolve::namespace_or_all(context, wanted).await? {
+        Some(namespace) => vec![namespace.into()],
+        None if may_list(&context.principal, "*") => return Ok(None),
+        None => context.api.sampled_namespaces(),
+    };
+    namespaces.retain(|namespace| may_list(&context.principal, namespace));
+    Ok(Some(namespaces))
 }

@@ -160,7 +160,8 @@ fn visible_totals(
     }
 }
 
-fn may_list(principal: &Principal, namespace: &str) -> bool {
+/// Whether the user may list all services of a namespace, or of all namespaces for `*`.
+pub(crate) fn may_list(principal: &Principal, namespace: &str) -> bool {
     let services = AllServices(Some(namespace.into()));
     principal
         .filter(OperationId::ListServices, services)

@@ -284,7 +284,7 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::LoadRequest>,
     ) -> Result<Response<proto::LoadAnswer>, Status> {
-        Ok(Response::new(self.0.local_load(request.into_inner())))
+        Ok(Response::new(self.0.local_load(request.get_ref())))
     }
 
     /// Says whether this node has a name that the calling node lacks.

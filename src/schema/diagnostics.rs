@@ -593,8 +593,9 @@ pub struct ClusterTrendReport {
 pub struct ClusterTrendPoint {
     /// The time, in milliseconds since 1970.
     pub at: Millis,
-    /// The number of instances.
-    pub instance_count: u64,
+    /// The number of instances. Null if it is unknown for the requested namespace, or if the user
+    /// may not list its services.
+    pub instance_count: Option<u64>,
     /// The number of gRPC connections of clients.
     pub connections: u64,
     /// The mean delay of the pushes since the point before, in milliseconds. Null without pushes.

@@ -213,8 +213,14 @@ queries! {
             param("message", "More time for the bank", "The reason for the change.");
     }
 
-    /// The period of the cluster's trend.
+    /// The period of the cluster's trend, and whose instances it counts.
     struct ClusterTrendParams {
+        namespace: QueryText = param(
+            "namespace",
+            "public",
+            "Count only the instances of this namespace, or with `*` of all whose services the \
+             user may list. Default: count all instances.",
+        );
         within_millis: QueryNumber<Millis> = WITHIN;
     }
 

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     DEADLINE, EmbeddedNode, HttpAnswer, HttpRequest, Node, Session,
-    auth::{done, start_as_recorded, user},
+    auth::{self, done, start_as_recorded, user},
     encoded, until,
 };
 
@@ -367,18 +367,59 @@ async fn a_search_for_an_address_is_labeled_with_that_address() {
 }
 
 #[tokio::test]
-async fn the_overview_of_one_namespace_has_no_graph_of_all_instances() {
-    let node = EmbeddedNode::start().await;
-    let has_graph = async |target| {
-        let (_, shown) = page(&node, target, &[]).await;
-        shown.contains("<figcaption><strong>Instances<")
-    };
-    register(&node, "orders", "").await;
-    assert!(has_graph("/console/").await);
+async fn the_graph_of_the_overview_counts_what_its_tile_counts() {
+    let (node, admin) = start_as_recorded("an admin").await;
+    for (namespace, port) in [
+        ("dev", 1),
+        ("qa", 1),
+        ("qa", 2),
+        ("prod", 1),
+        ("prod", 2),
+        ("prod", 3),
+        ("prod", 4),
+    ] {
+        let instance =
+            format!("serviceName=orders&ip=127.0.0.2&port={port}&namespaceId={namespace}");
+        done(
+            &node,
+            "POST",
+            &format!("/nacos/v1/ns/instance?{instance}"),
+            &admin,
+        )
+        .await;
+    }
+    let developer = user(&node, &admin, "developer", "dev:*:*", "r").await;
+    let tester = user(&node, &admin, "tester", "dev:*:*", "r").await;
+    let permission = "/nacos/v3/auth/permission?role=of-tester&resource=qa:*:*&action=r";
+    done(&node, "POST", permission, &admin).await;
 
-    register(&node, "orders", "namespaceId=dev").await;
-    assert!(has_graph("/console/").await);
-    assert!(!has_graph("/console/?namespace=dev").await);
+    for (token, query, count) in [
+        (&admin, "", 7),
+        (&admin, "?namespace=qa", 2),
+        (&developer, "", 1),
+        (&tester, "", 3),
+    ] {
+        let cookie = format!("roster-session={token}");
+        let (_, shown) = page(&node, &format!("/console/{query}"), &[("Cookie", &cookie)]).await;
+        let (_, graph) = shown
+            .split_once("<figcaption><strong>Instances<")
+            .expect("a graph");
+        let (caption, _) = graph.split_once("</figcaption>").expect("a caption");
+        assert!(
+            caption
+                .trim_end_matches(|c: char| !c.is_ascii_digit())
+                .ends_with(&count.to_string()),
+            "{caption}"
+        );
+        assert!(
+            shown.contains(&format!(r#""Instances: {count}""#)),
+            "{count}"
+        );
+    }
+
+    let target = "/roster/v1/cluster/trend?namespace=prod";
+    let (_, hidden) = auth::ask(&node, "GET", target, &developer, None).await;
+    assert!(!hidden.contains(r#""instanceCount":4"#), "{hidden}");
     node.stop().await;
 }
 

@@ -394,7 +394,7 @@ pub struct Dependency {
     #[prost(uint64, tag = "3")]
     pub clients: u64,
 }
-#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LoadRequest {
     /// Milliseconds since 1970.
     #[prost(uint64, tag = "1")]
@@ -402,6 +402,9 @@ pub struct LoadRequest {
     /// Milliseconds that one sample stands for.
     #[prost(uint64, tag = "2")]
     pub step: u64,
+    /// Only the instances of these namespaces count. Empty for all.
+    #[prost(string, repeated, tag = "3")]
+    pub namespaces: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LoadAnswer {
@@ -413,8 +416,9 @@ pub struct LoadSample {
     /// Milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub at: u64,
-    #[prost(uint64, tag = "2")]
-    pub instances: u64,
+    /// Absent if the node no longer knows the number for the requested namespaces.
+    #[prost(uint64, optional, tag = "2")]
+    pub instances: ::core::option::Option<u64>,
     #[prost(uint64, tag = "3")]
     pub connections: u64,
     /// Acknowledged pushes since the sample before, with the sum and the maximum of their delays in milliseconds.

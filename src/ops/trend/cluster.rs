@@ -13,17 +13,22 @@ use roster_wire::proto::operator::{LoadAnswer, LoadRequest, LoadSample};
 
 use crate::{
     MissingNodes, Ops,
-    trend::{LONGEST_PERIOD, STEPS},
+    trend::{LONGEST_PERIOD, RESOLUTION, STEPS, namespaces::NamespaceHistory},
 };
 
 /// How often [`Ops::sample`] is to be called.
 pub const SAMPLE_INTERVAL: Duration = Duration::from_secs(5);
-/// Older samples are merged, so that each stands for this long.
-const RESOLUTION: Millis = 15_000;
 
-/// The samples of this node, the oldest first.
+/// The samples of this node.
 #[derive(Default)]
-pub(crate) struct LoadSamples(Mutex<VecDeque<LoadSample>>);
+pub(crate) struct LoadSamples(Mutex<SampleHistory>);
+
+#[derive(Default)]
+struct SampleHistory {
+    /// The oldest first.
+    samples: VecDeque<LoadSample>,
+    namespaces: NamespaceHistory,
+}
 
 /// Merges a later sample into `sum`: pushes add up, the slowest push is kept, and the other values
 /// are replaced.
@@ -87,12 +92,21 @@ impl Ops {
     /// one sample for each [`RESOLUTION`], for [`LONGEST_PERIOD`].
     fn take_sample(&self) {
         let runtime = self.connections.runtime();
-        let mut samples = self.load.0.lock();
+        let SampleHistory {
+            samples,
+            namespaces,
+        } = &mut *self.load.0.lock();
         let at = runtime.clock().now().wall;
+        let instances = runtime.namespace_stats().sizes.distinct_instances;
+        let counts = instances
+            .iter()
+            .map(|(namespace, count)| (namespace.clone(), count as u64));
+        namespaces.record(at, counts.collect());
+
         let pushes = self.metrics.take_push_delays();
         let sample = LoadSample {
             at,
-            instances: runtime.stats().size.distinct_instances as u64,
+            instances: Some(instances.total() as u64),
             connections: self.connections.len() as u64,
             pushes: pushes.count,
             push_millis: pushes.total.as_millis() as u64,
@@ -112,35 +126,53 @@ impl Ops {
 
     /// Takes a fresh sample, and returns this node's samples from `since` on, merged into steps of
     /// `step` milliseconds.
-    pub(crate) fn local_load(&self, LoadRequest { since, step }: LoadRequest) -> LoadAnswer {
+    pub(crate) fn local_load(&self, request: &LoadRequest) -> LoadAnswer {
         self.take_sample();
+        let history = self.load.0.lock();
+        let mut samples = Vec::from_iter(history.samples.iter().copied());
+        samples.retain(|sample| sample.at >= request.since);
+        if !request.namespaces.is_empty() {
+            history
+                .namespaces
+                .restrict(&mut samples, &request.namespaces);
+        }
+
         LoadAnswer {
-            samples: in_steps(
-                self.load
-                    .0
-                    .lock()
-                    .iter()
-                    .filter(|sample| sample.at >= since),
-                step.max(RESOLUTION),
-            ),
+            samples: in_steps(samples.iter(), request.step.max(RESOLUTION)),
         }
     }
 
+    /// The namespaces that have instances, or had some in the period of the cluster's trend.
+    pub fn sampled_namespaces(&self) -> Vec<String> {
+        self.take_sample();
+        let history = self.load.0.lock();
+        let namespaces = history.namespaces.namespaces();
+        namespaces.into_iter().map(ToString::to_string).collect()
+    }
+
     /// The instances, connections and push latency of the cluster over the last `within`
-    /// milliseconds, and the nodes that did not respond.
-    pub async fn cluster_trend(&self, within: Millis) -> (Vec<LoadSample>, MissingNodes) {
+    /// milliseconds, and the nodes that did not respond. If there are `namespaces`, only their
+    /// instances count.
+    pub async fn cluster_trend(
+        &self,
+        within: Millis,
+        namespaces: Vec<String>,
+    ) -> (Vec<LoadSample>, MissingNodes) {
         let now = self.connections.runtime().clock().now().wall;
         let since = now.saturating_sub(within);
         let step = (within / STEPS).next_multiple_of(RESOLUTION);
-        let request = LoadRequest { since, step };
+        let request = LoadRequest {
+            since,
+            step,
+            namespaces,
+        };
+        let own = self.local_load(&request).samples;
 
         let others = self.other_nodes();
         let responses = others
             .gather_with(request, |answer| Some(answer.samples))
             .await;
-        let (samples, missing) = others
-            .merge(self.local_load(request).samples, responses)
-            .split();
+        let (samples, missing) = others.merge(own, responses).split();
         let mut samples = merge_nodes(samples.into_iter());
 
         // The last step lasts until now.
@@ -161,7 +193,7 @@ mod tests {
     fn sample(at: Millis, instances: u64, connections: u64, slowest_push: u64) -> LoadSample {
         LoadSample {
             at,
-            instances,
+            instances: Some(instances),
             connections,
             pushes: 1,
             push_millis: slowest_push,
@@ -184,7 +216,7 @@ mod tests {
         let all = merge_nodes(one.into_iter().chain(other));
         let first = LoadSample {
             at: 10,
-            instances: 7,
+            instances: Some(7),
             connections: 6,
             pushes: 3,
             push_millis: 60,
