@@ -10,7 +10,7 @@ use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::connect::HttpConnector;
 use parking_lot::Mutex;
 use roster_cluster::raft::GroupError;
-use roster_model::{Remote, Secret};
+use roster_model::{Remedy, Remote, Secret};
 use roster_net::{channel::Connector, http::client_builder, tls};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
@@ -58,19 +58,17 @@ pub enum BridgeError {
     #[error("{0}")]
     Unreachable(String),
     /// The server at this URL rejects the user or the password.
-    #[error("{0} rejected the credentials; check the user and the password in ROSTER_SOURCE_LOGIN")]
+    #[error("{0} rejected the credentials; check the remote user and password")]
     Login(String),
     /// The server at this URL answers the login with 500. Nacos does so just after its start, and
     /// 3.0.3 also for a wrong password.
     #[error(
-        "{0} rejected the credentials with 500; unless it is starting, check the user and the \
-         password in ROSTER_SOURCE_LOGIN"
+        "{0} rejected the credentials with 500; unless it is starting, check the remote user \
+         and password"
     )]
     LoginFailure(String),
     /// The user lacks the permission for this request.
-    #[error(
-        "no permission for {0}; set ROSTER_SOURCE_LOGIN to `user:password` of a user that has it"
-    )]
+    #[error("no permission for {0}; use a remote user that has it")]
     Denied(String),
     /// The server answered with an error.
     #[error("{request} was rejected with {code}: {message}")]
@@ -88,6 +86,17 @@ pub enum BridgeError {
     /// Roster's own Raft group could not do a read or a write.
     #[error(transparent)]
     Group(#[from] GroupError),
+    /// Another error, which a change of the request may fix.
+    #[error("{0}")]
+    Fixable(Box<BridgeError>, Remedy),
+}
+
+impl BridgeError {
+    /// Notes what may fix this error.
+    #[must_use]
+    pub fn fixed_by(self, remedy: Remedy) -> Self {
+        Self::Fixable(Box::new(self), remedy)
+    }
 }
 
 /// Spaces out requests. Callers go in the order of their arrival.
@@ -138,10 +147,10 @@ impl ServerUrl {
     /// password.
     pub fn parse(text: &str) -> Result<Self, BridgeError> {
         Self::parse_parts(text).ok_or_else(|| {
-            BridgeError::Invalid(
-                "an address must be like http://HOST:8848; put credentials in ROSTER_SOURCE_LOGIN"
-                    .into(),
-            )
+            let error = BridgeError::Invalid(
+                "an address must be like http://HOST:8848, without credentials".into(),
+            );
+            error.fixed_by(Remedy::Credentials)
         })
     }
 
@@ -237,7 +246,8 @@ fn tls_config(remote: &Remote) -> Result<ClientConfig, BridgeError> {
     static SYSTEM_ROOTS: OnceLock<tls::RootCertStore> = OnceLock::new();
 
     let roots = match &remote.ca {
-        Some(pem) => tls::roots_in(Path::new("--source-ca"), pem.as_bytes()).map_err(invalid)?,
+        Some(pem) => tls::roots_in(Path::new("the CA of the remote servers"), pem.as_bytes())
+            .map_err(invalid)?,
         None => SYSTEM_ROOTS
             .get_or_init(|| tls::system_roots().unwrap_or_else(tls::RootCertStore::empty))
             .clone(),

@@ -450,10 +450,11 @@ impl BridgeTask {
         let counts = self.importer.lock().counts();
         let mut budget_notes = Vec::new();
         if counts.rejected > 0 {
-            let note = "is reached, so instances are missing; select fewer services, or raise it";
+            let note = "is reached, so instances are missing; select fewer services, or raise it \
+                        for a site with `roster site link --max-instances`";
             budget_notes.push(note.to_owned());
         }
-        self.set_notes("--max-instances", budget_notes);
+        self.set_notes("the limit for imported instances", budget_notes);
 
         let age = self.age();
         let (differences, difference_count) = self.differences(MAX_REPORTED_ITEMS);

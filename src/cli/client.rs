@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use reqwest::{Method, RequestBuilder, StatusCode, header::CONTENT_TYPE};
 use roster_cluster::raft::Backup;
-use roster_model::limits::OPERATION_REQUEST_TIMEOUT;
+use roster_model::{Remedy, limits::OPERATION_REQUEST_TIMEOUT};
 use roster_process::{login_of_commands, terminal::warn};
 use roster_runtime::metrics::names::NODE_HEALTH;
 use roster_schema::{
@@ -198,12 +198,25 @@ pub(super) fn rejected(rejection: ErrorResponse) -> anyhow::Error {
             let first = names.split(',').next().unwrap_or_default();
             format!("{message}\nTo accept a blocker, name it, as in `--waive {first}`")
         }
-        _ => message.clone(),
+        _ => match rejection.details.get("remedy").map(|name| name.parse()) {
+            Some(Ok(remedy)) => format!("{message} ({})", advise_on_remedy(remedy)),
+            _ => message.clone(),
+        },
     };
     anyhow::Error::msg(RejectedRequest {
         response: rejection,
         text,
     })
+}
+
+/// How to apply a remedy on the command line.
+fn advise_on_remedy(remedy: Remedy) -> &'static str {
+    match remedy {
+        Remedy::Credentials => "set ROSTER_SOURCE_LOGIN to user:password",
+        Remedy::ReadOnly => "use --read-only",
+        Remedy::SkipUsers => "use --skip-users",
+        Remedy::Force => "--force links the site anyway",
+    }
 }
 
 /// What to do after the node has rejected the user and the password in `login`, or their absence.

@@ -115,7 +115,8 @@ pub use name_pattern::{NamePattern, WatchedName};
 pub use namespace::{Namespace, NamespaceOperation};
 pub use node_id::{Incarnation, NodeId, NodeIdError};
 pub use origin::{
-    Migration, Origin, OriginOperation, OriginSettings, Remote, SiteLink, SitePolicy, ValueCopy,
+    Migration, Origin, OriginOperation, OriginSettings, Remedy, Remote, SiteLink, SitePolicy,
+    ValueCopy,
 };
 pub use probe::{
     HealthStatus, HttpProbeError, InstanceHealth, OWN_PROBE, Probe, ProbeResult, ProbeTiming,

@@ -47,11 +47,11 @@ pub const ENTRY_VERSION: usize = 64;
 /// Characters of the description, the application and the author of a config (Nacos `ParamUtils`).
 pub const CONFIG_ATTRIBUTE_CHARS: usize = 128;
 /// Characters of the message of a change, of all tags of a config, and of its encrypted key.
-pub(crate) const CONFIG_MESSAGE: usize = 1_024;
+pub const CONFIG_MESSAGE: usize = 1_024;
 /// Characters of the attribute `schema` (Nacos `ParamUtils`).
 pub(crate) const CONFIG_SCHEMA: usize = 32_768;
 /// Tags of a config (Nacos `ParamUtils`).
-pub(crate) const CONFIG_TAGS: usize = 5;
+pub const CONFIG_TAGS: usize = 5;
 /// Characters of all addresses of a beta.
 pub const BETA_ADDRESSES: usize = 4_096;
 /// Gray releases of one config, as in Nacos.

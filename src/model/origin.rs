@@ -232,6 +232,21 @@ impl fmt::Display for SitePolicy {
     }
 }
 
+/// What may fix a rejected request for an origin. Messages describe it in plain words, and a
+/// command adds the name of its flag or variable.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, strum::Display, strum::EnumString)]
+#[strum(serialize_all = "kebab-case")]
+pub enum Remedy {
+    /// Give a remote user and password.
+    Credentials,
+    /// Make the migration read-only.
+    ReadOnly,
+    /// Migrate no users, roles and permissions.
+    SkipUsers,
+    /// Link a site although it is unreachable.
+    Force,
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -45,10 +45,10 @@ pub enum ProbeTimingError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum HttpProbeError {
     /// With a host in the path, callers could reach any address in the network of the server.
-    #[error("healthChecker: the path of an HTTP check must begin with '/' and name no host")]
+    #[error("the path of an HTTP check must begin with '/' and name no host")]
     Path,
     /// With a line break, callers could add anything to the request.
-    #[error("healthChecker: headers must not contain line breaks")]
+    #[error("headers must not contain line breaks")]
     Headers,
 }
 

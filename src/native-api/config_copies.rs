@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_model::ChangedBy;
+use roster_model::{ChangedBy, ConfigKey};
 use roster_ops::configs::{
     archive::{self, ArchiveError, ArchiveLimits, ConfigArchive},
     batch::{BatchSender, ConflictPolicy, ImportReport},
@@ -51,6 +51,14 @@ pub(crate) async fn clone(
     };
     resolve::namespace(context, namespace).await?;
     let sender = batch_sender(context, &format!("cloned from {key}"));
+    // A batch would reject an illegal name with the message of Nacos.
+    let data_id = if request.to_data_id.is_empty() {
+        &key.id
+    } else {
+        &request.to_data_id
+    };
+    ConfigKey::new(namespace, &request.to_group, data_id)?;
+
     // A batch of one copy. An empty group or `dataId` means that of the source.
     let wanted = vec![(source.serial, request.to_group, request.to_data_id)];
     let copies = context

@@ -8,7 +8,7 @@ use roster_auth::Authorized;
 use roster_engine::acl::OperationId;
 use roster_model::{
     Audience, ChangedBy, Config, ConfigAttributes, ConfigError, ConfigFormat, ConfigKey,
-    ConfigOperation, Precondition, Proposal, RegistryError, ResourceKind, limits,
+    ConfigOperation, ParamError, Precondition, Proposal, RegistryError, ResourceKind, limits,
 };
 use roster_ops::{
     configs::{
@@ -377,12 +377,12 @@ fn parse_audience(ips: Option<&[CompactString]>, tag: &str) -> ApiResult<Audienc
     if let Some(ips) = ips {
         // An empty list is rejected, because all clients would get the content instead of none.
         if ips.is_empty() || ips.iter().any(|ip| ip.parse::<IpAddr>().is_err()) {
-            return Err(bad_request("grayIps must be one or more IP addresses"));
+            return Err(bad_request(
+                "a gray release needs one or more valid IP addresses",
+            ));
         }
         if !tag.is_empty() {
-            return Err(bad_request(
-                "a gray release has either grayIps or a grayTag",
-            ));
+            return Err(bad_request("a gray release has either addresses or a tag"));
         }
         addresses = ips.join(",");
     }
@@ -404,7 +404,19 @@ fn join_tags(tags: &[CompactString]) -> ApiResult<CompactString> {
     if tags.iter().any(|tag| tag.contains(',')) {
         return Err(bad_request("a tag must not contain a comma"));
     }
-    Ok(tags.join(",").into())
+
+    // The registry checks these limits too, but with the messages of Nacos.
+    if tags.iter().filter(|tag| !tag.trim().is_empty()).count() > limits::CONFIG_TAGS {
+        return Err(bad_request(format!(
+            "a config can have at most {} tags",
+            limits::CONFIG_TAGS
+        )));
+    }
+    let joined = tags.join(",");
+    if joined.chars().count() > limits::CONFIG_MESSAGE {
+        return Err(ParamError::Length("tags", limits::CONFIG_MESSAGE).into());
+    }
+    Ok(joined.into())
 }
 
 /// The attributes of a new content: those in the request, and for the rest the stored ones of the

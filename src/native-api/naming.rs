@@ -14,8 +14,9 @@ use roster_engine::{
     registry::{Audience, Selection, ServiceView, address},
 };
 use roster_model::{
-    Address, ClientId, ClusterFilter, HostPort, Instance, InstanceId, Metadata, MetadataOperation,
-    ParamName, PersistentOperation, Proposal, Published, ServiceKey, check_param, limits,
+    Address, ClientId, ClusterFilter, HostPort, Instance, InstanceError, InstanceId, Metadata,
+    MetadataOperation, ParamError, ParamName, PersistentOperation, Proposal, Published, ServiceKey,
+    check_param, limits,
 };
 use roster_ops::{disabled::availability, reads::AllServices};
 use roster_schema::{
@@ -249,7 +250,10 @@ fn build_instance(context: &Context, request: RegistrationRequest) -> ApiResult<
         id: InstanceId::generated(&metadata).map_err(bad_request)?,
         metadata,
     };
-    instance.check_legal().map_err(bad_request)?;
+    instance.check_legal().map_err(|error| match error {
+        InstanceError::ClusterName(_) => ParamError::Characters("cluster").into(),
+        InstanceError::HeartBeat => bad_request(error),
+    })?;
     Ok(instance)
 }
 

@@ -57,7 +57,7 @@ impl Limit {
             | Self::RequestMemory
             | Self::UnauthenticatedMemory => "max_inflight_bytes",
             Self::ClientMemory => "max_client_bytes",
-            Self::ImportedInstances => "--max-instances",
+            Self::ImportedInstances => "`roster site link --max-instances`",
             Self::OpenFiles | Self::HealthChecks => "ulimit -n",
             Self::Connections => "max_connections",
             Self::ConnectionsPerIp => "max_connections_per_ip",

@@ -190,7 +190,7 @@ pub enum ErrorCode {
     RecorderOff,
     /// The `blockers`, separated by commas, reject a step of a migration, or the change of a link.
     Blocked,
-    /// Another registry cannot be reached, or rejects a request.
+    /// Another registry cannot be reached, or rejects a request. A `remedy` says what may help.
     OriginFailed,
     /// The current state does not allow the change, and no other code fits.
     Conflict,

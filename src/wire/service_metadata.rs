@@ -36,7 +36,7 @@ pub enum HealthCheckerError {
     #[error("healthChecker is not a JSON object: {0}")]
     Unreadable(String),
     /// Its path or its headers are rejected.
-    #[error(transparent)]
+    #[error("healthChecker: {0}")]
     Http(#[from] HttpProbeError),
     /// Its times or its numbers of results are rejected.
     #[error("healthChecker: {0}")]

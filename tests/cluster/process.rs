@@ -456,15 +456,15 @@ fn commands_print_the_errors_of_the_node() {
     for (args, words) in [
         (
             &["instance", "register", "a b", "10.0.0.1:1"][..],
-            "Param 'serviceName' is illegal",
+            "the service name cannot contain spaces",
         ),
         (
             &["instance", "register", "s", &long_address][..],
-            "Param 'ip' is illegal",
+            "the IP address or host name can have at most",
         ),
         (
             &["instance", "register", "s", "i:1", "--cluster", "c_1"][..],
-            "clusterName",
+            "the cluster name can contain only",
         ),
         (
             &["service", "protect", "s", "--threshold", "1"][..],

@@ -706,7 +706,7 @@ async fn large_services_are_replaced_without_a_gap_and_stay_within_the_budget() 
     assert!(
         site(&east, "status")
             .await
-            .contains("--max-instances: is reached")
+            .contains("imported instances: is reached")
     );
 }
 

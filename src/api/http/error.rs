@@ -19,13 +19,16 @@ use roster_bridge::remote::BridgeError;
 use roster_cluster::raft::GroupError;
 use roster_engine::{node::NodeError, serving::Unavailability};
 use roster_model::{
-    AccessError, ConfigError, Language, ParamError, RegistryError, ResourceError, phrase,
+    AccessError, ConfigError, Language, ParamError, RegistryError, Remedy, ResourceError, phrase,
 };
 use roster_ops::{OpsError, configs::batch::BatchError, watch::WatchError};
 use roster_runtime::connection::BudgetError;
 use roster_schema::{ErrorCode, ErrorResponse, QueryParamError, SyntaxError};
 
-use crate::{CATALOG, http::json_response};
+use crate::{
+    CATALOG,
+    http::{fields, json_response},
+};
 
 /// The result of a handler of Roster's own API.
 pub type ApiResult<T> = Result<T, ApiError>;
@@ -131,10 +134,14 @@ impl ApiError {
 
     /// The body of the response, with the message in `language`.
     pub fn body(self, language: Language) -> ErrorResponse {
+        let name = self.detail("name").unwrap_or_default();
+        let field = fields::label(language, name);
+        let rule = fields::character_rule(language, name);
         let values: Vec<_> = self
             .details
             .iter()
             .map(|(name, value)| (*name, value as &dyn Display))
+            .chain([("field", &field as &dyn Display), ("rule", &rule)])
             .collect();
         let mut message = CATALOG
             .format(language, self.code.into(), &values)
@@ -438,6 +445,10 @@ impl From<WatchError> for ApiError {
     }
 }
 
+fn origin_failed(error: &BridgeError) -> ApiError {
+    ApiError::new(StatusCode::FAILED_DEPENDENCY, ErrorCode::OriginFailed).because(error)
+}
+
 impl From<BridgeError> for ApiError {
     fn from(error: BridgeError) -> Self {
         match error {
@@ -450,9 +461,11 @@ impl From<BridgeError> for ApiError {
                     .because(why)
                     .with("blockers", names.join(","))
             }
-            error => {
-                Self::new(StatusCode::FAILED_DEPENDENCY, ErrorCode::OriginFailed).because(error)
+            BridgeError::Fixable(error, remedy) => Self::from(*error).with("remedy", remedy),
+            BridgeError::Login(_) | BridgeError::LoginFailure(_) | BridgeError::Denied(_) => {
+                origin_failed(&error).with("remedy", Remedy::Credentials)
             }
+            error => origin_failed(&error),
         }
     }
 }

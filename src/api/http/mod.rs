@@ -12,6 +12,7 @@ pub mod context;
 pub(crate) mod cors;
 mod dialect;
 mod error;
+mod fields;
 mod handler;
 pub(crate) mod params;
 mod parts;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use futures_util::{StreamExt, future::BoxFuture, stream};
 use roster_engine::import::mirrored;
-use roster_model::{CommittedKey, Migration};
+use roster_model::{CommittedKey, Migration, Remedy};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -85,9 +85,9 @@ pub fn verify<'a>(
         if !migration.skip_users
             && let Err(error) = session.nacos.server.accounts().await
         {
-            return Err(BridgeError::Invalid(format!(
-                "cannot read the users: {error}. Or leave them out with --skip-users"
-            )));
+            let why =
+                format!("cannot read the users: {error}. Or skip users, roles and permissions");
+            return Err(BridgeError::Invalid(why).fixed_by(Remedy::SkipUsers));
         }
         Ok(session.nacos.server.version)
     })

@@ -24,7 +24,7 @@ mod responses;
 mod session;
 
 use reqwest::Method;
-use roster_model::Migration;
+use roster_model::{Migration, Remedy};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -145,10 +145,10 @@ impl NacosServer {
             Dialect::RNacos => "a write can remove living instances there",
             Dialect::Nacos2 | Dialect::Nacos3 => "it takes no batches of instances before 2.2",
         };
-        Err(BridgeError::Invalid(format!(
-            "{} can only be read, because {why}; use --read-only",
-            self.version
-        )))
+        let version = &self.version;
+        let why =
+            format!("{version} can only be read, because {why}; make the migration read-only");
+        Err(BridgeError::Invalid(why).fixed_by(Remedy::ReadOnly))
     }
 
     /// Returns a blocker for each thing that this version of Nacos cannot show (gray releases by

@@ -21,10 +21,14 @@ use crate::state_machine::State;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 pub enum CopyConflict {
     /// Roster has a value of its own that differs.
-    #[error("is different in Roster; make both sides equal, or start with --overwrite")]
+    #[error(
+        "is different in Roster; make both sides equal, or run `roster migrate start --overwrite`"
+    )]
     Different,
     /// Somebody removed the copy in Roster.
-    #[error("was removed in Roster; remove it in Nacos too, or start with --overwrite")]
+    #[error(
+        "was removed in Roster; remove it in Nacos too, or run `roster migrate start --overwrite`"
+    )]
     Removed,
     /// The copy would change an admin of Roster.
     #[error("stays as it is, because a migration never changes an admin of Roster")]

@@ -1,9 +1,9 @@
 ## The errors of the native API, by their code. `$message` is an English sentence with the details.
 
 invalid-request = { $message }
-parameter-blank = Param '{ $name }' is blank
-parameter-too-long = Param '{ $name }' is illegal, the param length should not exceed { $limit }.
-parameter-characters = Param '{ $name }' is illegal, illegal characters should not appear in the param.
+parameter-blank = { $field } must not be blank
+parameter-too-long = { $field } can have at most { $limit } characters
+parameter-characters = { $field } { $rule }
 unknown-parameter = unknown parameter `{ $name }`; this operation has [{ $known }]
 out-of-range = { $name } must be between { $min } and { $max }
 invalid-cursor = 'after' must be the 'next' value from an earlier page
@@ -83,3 +83,26 @@ internal = { $message }
 with-suggestion = { $message }. Did you mean { $suggestion }?
 with-provider-hint = { $message }. Its provider may be down.
 with-silent-nodes = { $message } (no answer from { $nodes }, which may know it)
+
+## Parameters as people know them, and the characters that they may have.
+
+field-namespace = the namespace ID
+field-namespace-name = the namespace name
+field-service = the service name
+field-group = the group
+field-config = the config name
+field-cluster = the cluster name
+field-ip = the IP address or host name
+field-metadata = the metadata
+field-gray-addresses = the list of addresses
+field-description = the description
+field-reason = the reason
+field-other = '{ $name }'
+rule-namespace = can contain only letters, digits and _ - . and cannot be . or ..
+rule-namespace-name = cannot contain @ # $ % ^ & *
+rule-service = cannot contain spaces or @@, or begin with @
+rule-group = can contain only letters, digits and _ - . : and cannot be . or ..
+rule-cluster = can contain only ASCII letters, digits and hyphens
+rule-ip = cannot contain spaces or Chinese characters
+rule-one-line = cannot contain line breaks or other control characters
+rule-other = contains a character that is not allowed

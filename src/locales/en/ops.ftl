@@ -32,7 +32,7 @@ plan-invalid-syntax = These configs have invalid syntax, so applications may fai
 
 ## `roster doctor`: what each node finds
 
-check-peer-compatibility = All nodes need compatible releases, the same `cluster_name` and `peer_secret`, and valid certificates from one CA. `roster cert create` uses the CA in its --dir, and creates a new one if there is none.
+check-peer-compatibility = All nodes need compatible releases, the same `cluster_name` and `peer_secret`, and valid certificates from one CA. `roster cert create` uses the CA in its output directory, and creates a new one if there is none.
 certificate-rejected = the new certificate for { $users } was rejected: { $why }
 fix-certificate-files = Fix its files. The node still uses the previous certificate, but would fail to restart.
 never-responded = has never responded
@@ -80,7 +80,7 @@ service-in-place = { $name } in group { $group } of namespace { $namespace }
 removed-config-in-use = { $who } removed the config { $config }, but clients still listen to it
 restore-removed-config = An application that needs it will fail at its next start. To restore it, run `{ $command }`. Otherwise remove it from the settings of these clients.
 secret-withheld = { $address } of { $name } in group { $group } of namespace { $namespace } only gets a TCP check: its health check has secrets, and the user who registered it may not read them
-allow-secret-recipient = If you trust the instance, register it as an admin, or repeat your `roster service check` command with `--send-secrets-to` and its address or network. Otherwise deregister it.
+allow-secret-recipient = If you trust the instance, register it as an admin, or add its address or network to the recipients of the health check, in the service's settings or with `roster service check --send-secrets-to`. Otherwise deregister it.
 all-instances-lost = { $name } in group { $group } of namespace { $namespace } lost all its instances
 no-available-instance = { $name } in group { $group } of namespace { $namespace } has no available instance: all are unhealthy, disabled or have weight 0 (instances: { $count })
 run-explain = `{ $command }` shows why.

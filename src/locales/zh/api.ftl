@@ -1,9 +1,9 @@
 ## The errors of the native API, by their code. `$message` is an English sentence with the details.
 
 invalid-request = 请求无效（{ $message }）
-parameter-blank = 参数 { $name } 不能为空。
-parameter-too-long = 参数 { $name } 的长度不能超过 { $limit }。
-parameter-characters = 参数 { $name } 含有非法字符。
+parameter-blank = { $field }不能为空。
+parameter-too-long = { $field }的长度不能超过 { $limit }。
+parameter-characters = { $field }{ $rule }。
 unknown-parameter = 未知参数 `{ $name }`；此操作的参数为 [{ $known }]
 out-of-range = { $name } 须在 { $min } 到 { $max } 之间。
 invalid-cursor = 翻页链接已失效。
@@ -83,3 +83,26 @@ internal = 服务器出错（{ $message }）
 with-suggestion = { $message }您是指 { $suggestion } 吗？
 with-provider-hint = { $message }它的提供者可能已停止运行。
 with-silent-nodes = { $message }（节点 { $nodes } 没有应答，可能知道此名称）
+
+## Parameters as people know them, and the characters that they may have.
+
+field-namespace = 命名空间 ID
+field-namespace-name = 命名空间名称
+field-service = 服务名
+field-group = 分组
+field-config = 配置名称
+field-cluster = 集群名
+field-ip = IP 地址或主机名
+field-metadata = 元数据
+field-gray-addresses = 地址列表
+field-description = 描述
+field-reason = 原因
+field-other = “{ $name }”
+rule-namespace = 只能包含字母、数字和 _ - .，且不能是 . 或 ..
+rule-namespace-name = 不能包含 @ # $ % ^ & *
+rule-service = 不能包含空格或 @@，也不能以 @ 开头
+rule-group = 只能包含字母、数字和 _ - . :，且不能是 . 或 ..
+rule-cluster = 只能包含英文字母、数字和连字符
+rule-ip = 不能包含空格或汉字
+rule-one-line = 不能包含换行符或其他控制字符
+rule-other = 含有非法字符

@@ -32,7 +32,7 @@ plan-invalid-syntax = 以下配置存在语法错误，应用可能无法加载�
 
 ## `roster doctor`: what each node finds
 
-check-peer-compatibility = 所有节点需要相互兼容的版本、相同的 `cluster_name` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert create` 使用 --dir 中的 CA，如果没有则会新建一个。
+check-peer-compatibility = 所有节点需要相互兼容的版本、相同的 `cluster_name` 和 `peer_secret`，以及由同一 CA 签发的有效证书。`roster cert create` 使用其输出目录中的 CA，如果没有则会新建一个。
 certificate-rejected = 用于 { $users } 的新证书被拒绝：{ $why }
 fix-certificate-files = 请更正证书文件。节点仍在使用旧证书，但将无法再次启动。
 never-responded = 从未响应
@@ -80,7 +80,7 @@ service-in-place = 命名空间 { $namespace } 分组 { $group } 中的 { $name 
 removed-config-in-use = { $who } 删除了配置 { $config }，但仍有客户端在监听它
 restore-removed-config = 依赖它的应用会在下次启动时失败。如需恢复，请运行 `{ $command }`；否则请从这些客户端的设置中去掉它。
 secret-withheld = 命名空间 { $namespace } 分组 { $group } 中 { $name } 的实例 { $address } 只进行 TCP 检查：其健康检查包含密钥，而注册它的用户无权读取这些密钥
-allow-secret-recipient = 如果信任该实例，请以管理员身份注册它，或重新执行 `roster service check` 命令，并用 `--send-secrets-to` 添加它的地址或网段。否则请注销它。
+allow-secret-recipient = 如果信任该实例，请以管理员身份注册它，或在服务设置中（也可用 `roster service check --send-secrets-to`）将它的地址或网段添加为健康检查的接收方。否则请注销它。
 all-instances-lost = 命名空间 { $namespace } 分组 { $group } 中的 { $name } 丢失了所有实例
 no-available-instance = 命名空间 { $namespace } 分组 { $group } 中 { $name } 的 { $count } 个实例都不可调用：不健康、已禁用或权重为 0
 run-explain = `{ $command }` 可说明原因。

@@ -22,8 +22,8 @@ use roster_bridge::{
     task::{BridgeReport, BridgeTask, Direction, MAX_REPORTED_ITEMS},
 };
 use roster_model::{
-    Language, Migration, Millis, Origin, OriginOperation, OriginSettings, Remote, SiteLink, limits,
-    matches_pattern, phrase,
+    Language, Migration, Millis, Origin, OriginOperation, OriginSettings, Remedy, Remote, SiteLink,
+    limits, matches_pattern, phrase,
 };
 use roster_schema::MigrationProgress;
 use roster_wire::{proto::operator::BridgesRequest, raft::decode};
@@ -584,7 +584,7 @@ impl Ops {
                 || cluster.peers.iter().any(|peer| peer.address == address)
             {
                 return Err(BridgeError::Invalid(format!(
-                    "{url} is this cluster; name the other one, and this one with --server"
+                    "{url} is this cluster; enter the address of the other one"
                 )));
             }
         }
@@ -737,10 +737,7 @@ impl Ops {
         match site::verify(&origin.mark, link).await {
             Ok(()) => {}
             Err(BridgeError::Unreachable(_)) if is_forced => {}
-            Err(BridgeError::Unreachable(why)) => {
-                let why = format!("{why}. With --force it is linked anyway");
-                return Err(BridgeError::Unreachable(why));
-            }
+            Err(error @ BridgeError::Unreachable(_)) => return Err(error.fixed_by(Remedy::Force)),
             Err(error) => return Err(error),
         }
         Ok(OriginOperation::Start(Box::new(origin)))

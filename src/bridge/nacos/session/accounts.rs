@@ -39,7 +39,7 @@ impl MigrationSession<'_> {
         let problem = format!("user {name} is not copied, because it has the factory password");
         Some(if name == FIRST_ADMIN {
             Difference::note(format!(
-                "{problem}; set ROSTER_ADMIN_PASSWORD, or change it in Nacos"
+                "{problem}; create the first admin in Roster, or change the password in Nacos"
             ))
         } else {
             BlockerKind::Accounts.because(format_args!("{problem}; change it in Nacos"))

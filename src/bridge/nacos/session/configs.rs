@@ -62,7 +62,7 @@ impl ValueDigests {
         let name = describe(key);
         let mut differences = Vec::new();
         if self.is_changed_in_nacos() {
-            let advice = "`switch-config --back` brings it along, or make the change in Roster";
+            let advice = "switching the configs back copies it, or make the change in Roster";
             let why = format!("{name} was changed in Nacos after switch-config; {advice}");
             differences.push(BlockerKind::Configs.because(why));
         }
@@ -217,8 +217,8 @@ impl MigrationSession<'_> {
                 None => false,
             };
             if !is_repeated {
-                let advice = "stop it in Nacos, or repeat its content with `roster config set` \
-                              and --gray-tag or --gray-ips";
+                let advice = "stop it in Nacos, or repeat its content in Roster, as a gray release \
+                              for the same tag or addresses";
                 differences.push(BlockerKind::GrayReleases.because(format_args!(
                     "its gray release {name} cannot move; {advice}"
                 )));
