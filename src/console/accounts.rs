@@ -87,12 +87,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         .max(roles.len())
         .max(external.identities.len())
         .max(permissions.len());
-    let pager = Pager::new(
-        "/console/users",
-        &[("query", query), ("sort", context.param("sort"))],
-        context.page_number(),
-        longest,
-    );
+    let pager = Pager::new(context, longest);
 
     let page = UsersPage {
         frame: context.frame(Section::Users, context.t("users")),

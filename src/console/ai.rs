@@ -58,13 +58,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     }
     keys.retain(|key| selected.is_empty() || key.id == selected);
 
-    let path = Section::Ai.path();
-    let pager = Pager::new(
-        path,
-        &[("namespace", namespace)],
-        context.page_number(),
-        keys.len(),
-    );
+    let pager = Pager::new(context, keys.len());
     let mut entries = Vec::new();
     for key in pager.part_of(&keys) {
         entries.extend(read_card(context, key)?);

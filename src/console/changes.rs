@@ -3,7 +3,7 @@
 use askama::Template;
 use roster_schema::{
     DependencyEntry, InstanceDetail, InstancePage, InstancePageParams, ServiceName, ServiceParams,
-    SubscriberList, endpoints,
+    SubscriberList, SubscriberListParams, endpoints,
 };
 use serde_json::json;
 
@@ -121,9 +121,13 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     let params = ServiceParams {
         service: service.reference(),
     };
+    let subscriber_params = SubscriberListParams {
+        service: service.reference(),
+        ..Default::default()
+    };
     let (chosen, subscribers, dependencies) = tokio::join!(
         read_chosen(context, &service),
-        context.ask(endpoints::LIST_SUBSCRIBERS, &params),
+        context.ask(endpoints::LIST_SUBSCRIBERS, &subscriber_params),
         context.ask(endpoints::LIST_DEPENDENCIES, &params),
     );
     let chosen = chosen?;

@@ -11,7 +11,7 @@ use roster_schema::{
 };
 
 use crate::{
-    frame::{Frame, PAGE_SIZE, Section},
+    frame::{Frame, Section},
     links::{self, url},
     page_context::{PageContext, PageError, PageResult, none_if},
     widgets::{Badge, Texts, sum_of_nodes},
@@ -251,15 +251,21 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     let params = ConfigParams {
         config: config.clone(),
     };
-    let (history, listeners, shown) = tokio::try_join!(
+    let (history, listeners, shown) = tokio::join!(
         context.ask(endpoints::LIST_CONFIG_VERSIONS, &params),
         read_listeners(context, &config),
         read_document(context, &config, gray, revision),
-    )?;
+    );
+    page.listeners = listeners?;
+    // A config that never existed has a page if clients wait for it. Otherwise its name is wrong.
+    let history = if page.listeners.listeners.is_empty() {
+        history?
+    } else {
+        none_if(ErrorCode::ConfigNotFound, history)?.unwrap_or_default()
+    };
     page.versions = history.versions;
     page.applied_md5 = history.applied_md5;
-    page.listeners = listeners;
-    page.shown = shown;
+    page.shown = shown?;
 
     let compared_revision = context.param("compare");
     if !compared_revision.is_empty() {

@@ -20,7 +20,7 @@ struct ConfigsPage<'a> {
     is_filtered: bool,
     /// The search under the names that the export of Nacos has for it. A selection of all matches
     /// is sent like that, because their ids may not fit into a URL.
-    selection: [(&'a str, &'a str); 6],
+    selection: [(&'a str, &'a str); 7],
     total: usize,
     /// Whether the visitor's permissions may hide some configs of this namespace.
     may_hide_configs: bool,
@@ -72,6 +72,7 @@ pub(super) async fn selected(context: &PageContext) -> Result<Vec<ConfigVersion>
         content: context.param("configDetail").into(),
         app: context.param("appName").into(),
         tags: context.param("configTags").into(),
+        ignore_case: true.into(),
         ..Default::default()
     };
     let mut configs = context.ask(endpoints::LIST_CONFIGS, &params).await?.configs;
@@ -108,7 +109,8 @@ pub(super) async fn list(context: &PageContext) -> PageResult {
         group: containing(context.param("group")),
         content: containing(context.param("content")),
         app: context.param("app").into(),
-        tags: context.param("tags").into(),
+        tags: context.param("tags").replace('，', ",").into(),
+        ignore_case: true.into(),
         ..Default::default()
     };
     let list = context.ask(endpoints::LIST_CONFIGS, &params).await?;
@@ -124,15 +126,8 @@ pub(super) async fn list(context: &PageContext) -> PageResult {
     ]
     .map(|(label, name)| (label, name, context.param(name)));
 
-    // The links to other pages keep the filters.
-    let mut query = Vec::new();
-    for (_, name, value) in &filters {
-        query.push((*name, *value));
-    }
-    query.push(("namespace", frame.namespace));
-    query.push(("sort", context.param("sort")));
     let total = configs.len();
-    let pager = Pager::new("/console/configs", &query, context.page_number(), total);
+    let pager = Pager::new(context, total);
 
     let page = ConfigsPage {
         is_filtered: filters.iter().any(|(.., value)| !value.is_empty()),
@@ -144,6 +139,7 @@ pub(super) async fn list(context: &PageContext) -> PageResult {
             ("configDetail", params.content.as_str()),
             ("appName", params.app.as_str()),
             ("configTags", params.tags.as_str()),
+            ("ignoreCase", "true"),
         ],
         may_hide_configs: list.filtered_by_permissions,
         may_write: context.may_write_in(ResourceKind::Configs, frame.namespace),

@@ -256,6 +256,16 @@ impl Frame<'_> {
         }
     }
 
+    /// The pager for the list of this page, which has `entries` entries.
+    pub(super) fn pager(&self, entries: usize) -> Pager {
+        Pager::new(self.context, entries)
+    }
+
+    /// The URL of this page with another value for one parameter.
+    pub(super) fn url_with(&self, name: &str, value: &str) -> String {
+        self.context.url_with(name, value)
+    }
+
     /// Whether the page is about all namespaces.
     pub(super) fn is_about_all_namespaces(&self) -> bool {
         self.context.namespace() == "*"
@@ -304,19 +314,15 @@ pub(super) struct Pager {
 }
 
 impl Pager {
-    /// Builds the links to the previous and the next page for page `number`, from 1, of a list with
-    /// `entries` entries. They lead to `path`, with `query` and the parameter `page`.
-    pub(super) fn new(path: &str, query: &[(&str, &str)], number: usize, entries: usize) -> Self {
+    /// The pager for the list of a page, which has `entries` entries.
+    pub(super) fn new(context: &PageContext, entries: usize) -> Self {
+        let link = |number: usize| context.url_with("page", &number.to_string());
+        Self::linking(context.page_number(), entries, link)
+    }
+
+    /// Builds the links to the neighbors of page `number`, which counts from 1.
+    fn linking(number: usize, entries: usize, link: impl Fn(usize) -> String) -> Self {
         let count = entries.div_ceil(PAGE_SIZE).max(1);
-        let link = |number: usize| {
-            url(
-                path,
-                query
-                    .iter()
-                    .copied()
-                    .chain([("page", number.to_string().as_str())]),
-            )
-        };
         Self {
             number,
             count,
@@ -340,10 +346,10 @@ mod tests {
     #[test]
     fn the_last_page_has_no_next_one() {
         let links = |number, entries| {
-            let pager = Pager::new("/p", &[("name", "a b"), ("group", "")], number, entries);
+            let pager = Pager::linking(number, entries, |number| number.to_string());
             (pager.count, pager.previous, pager.next)
         };
-        let link = |number| Some(format!("/p?name=a+b&page={number}"));
+        let link = |number: usize| Some(number.to_string());
         assert_eq!(links(1, 0), (1, None, None));
         assert_eq!(links(1, 51), (2, None, link(2)));
         assert_eq!(links(2, 100), (2, link(1), None));

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use askama::Template;
 use compact_str::CompactString;
 use roster_model::Millis;
+use roster_ops::explain::MAX_EVENTS;
 use roster_schema::{
     ClientSearchParams, ClientSearchResult, ErrorCode, ExplainParams, ExplainResponse, QueryNumber,
     RecordedEvent, RegisteredInstance, ReplacedValues, ServiceName, endpoints,
@@ -305,6 +306,8 @@ struct HistoryPage<'a> {
     ip: &'a str,
     history: ExplainResponse,
     events: EventTable,
+    /// Whether a larger limit would show older events.
+    may_show_older: bool,
     clients: Option<ClientSearchResult>,
     /// On the page of a host: its maintenance, and the namespaces in which the visitor can drain
     /// it.
@@ -319,13 +322,17 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     let service = context.service();
     let ip = context.param("ip");
     let port = context.param("port");
+    let limit = match context.param("older") {
+        "" => EVENTS_PER_NODE,
+        _ => MAX_EVENTS,
+    };
 
     let params = ExplainParams {
         service: service.reference(),
         ip: ip.into(),
         port: QueryNumber::unparsed(port),
         only_namespace: context.param("namespace").into(),
-        limit: EVENTS_PER_NODE.into(),
+        limit: limit.into(),
         ..Default::default()
     };
     let (history, clients) = tokio::join!(
@@ -347,6 +354,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         frame: context.frame(Section::Services, title),
         service,
         ip,
+        may_show_older: history.truncated && limit < MAX_EVENTS,
         history,
         events,
         clients: clients?,

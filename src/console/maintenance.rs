@@ -98,9 +98,8 @@ struct DisabledPage<'a> {
     is_truncated: bool,
 }
 
-/// `GET /console/disabled?namespace=`: the hosts in maintenance, and the instances that are
-/// disabled, drained or in maintenance. The page does not refresh itself, because each request
-/// scans all instances of the namespace.
+/// `GET /console/disabled?namespace=&page=`: the hosts in maintenance, and the instances that are
+/// disabled, drained or in maintenance.
 pub(super) async fn show(context: &PageContext) -> PageResult {
     let params = DisabledListParams {
         namespace: context.namespace().into(),

@@ -478,6 +478,15 @@ impl PageContext {
         self.param("page").parse().unwrap_or(1).max(1)
     }
 
+    /// The URL of this page with another value for one parameter. An empty value removes it.
+    pub(super) fn url_with(&self, name: &str, value: &str) -> String {
+        let params = self.params.iter();
+        let others = params
+            .map(|(key, value)| (key.as_str(), value.as_str()))
+            .filter(|(key, _)| *key != name);
+        crate::links::url(self.uri.path(), others.chain([(name, value)]))
+    }
+
     /// The parameter `sort` of a paged list. Its column is empty if the parameter is missing.
     pub(super) fn sort_order(&self) -> SortOrder {
         SortOrder::new(self.param("sort"))

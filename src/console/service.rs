@@ -4,7 +4,7 @@ use askama::Template;
 use roster_model::ResourceKind;
 use roster_schema::{
     ErrorCode, InstanceDetail, InstancePage, InstancePageParams, InstanceTotals, ServiceInstance,
-    ServiceName, ServiceParams, SubscriberList, endpoints,
+    ServiceName, ServiceParams, SubscriberList, SubscriberListParams, endpoints,
 };
 
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
     frame::{Frame, PAGE_SIZE, Pager, Section},
     history::{self, EventTable},
     incidents::{harmless_losses, read_incidents},
-    links::{self, service_query},
+    links,
     page_context::{PageContext, PageResult},
     services::{availability_details, service_state},
     widgets::{Badge, KeyFigure, Texts},
@@ -86,6 +86,9 @@ struct ServicePage<'a> {
     may_change: bool,
     events: Option<EventTable>,
     pager: Pager,
+    /// The links to the first and to the next page of subscribers.
+    first_subscribers: Option<String>,
+    next_subscribers: Option<String>,
 }
 
 /// `GET /console/service?namespace=&group=&service=&address=&page=`: the instances, subscribers,
@@ -107,9 +110,15 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     let service_params = ServiceParams {
         service: service.reference(),
     };
+    let subscribers_after = context.param("subscribersAfter");
+    let subscriber_params = SubscriberListParams {
+        service: service.reference(),
+        limit: PAGE_SIZE.into(),
+        after: subscribers_after.into(),
+    };
     let (listing, readers, dependencies, charts, events) = tokio::join!(
         context.ask(endpoints::LIST_ALL_INSTANCES, &page_params),
-        context.ask(endpoints::LIST_SUBSCRIBERS, &service_params),
+        context.ask(endpoints::LIST_SUBSCRIBERS, &subscriber_params),
         context.ask(endpoints::LIST_DEPENDENCIES, &service_params),
         Charts::read_for_service(context, &service),
         EventTable::latest(context, Some(&service))
@@ -124,9 +133,6 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
     let listing = listing?;
     let readers = readers?;
     let totals = &listing.totals;
-    let mut pager_query = service_query(&service).to_vec();
-    pager_query.push(("address", address));
-    pager_query.push(("sort", context.param("sort")));
 
     let is_harmless = totals.ready_count == 0
         && totals.lost_count > 0
@@ -161,7 +167,12 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
             .principal
             .has_filtered_view(ResourceKind::Configs, None),
         charts: charts?,
-        pager: Pager::new("/console/service", &pager_query, page_number, listing.count),
+        pager: Pager::new(context, listing.count),
+        first_subscribers: (!subscribers_after.is_empty()).then(|| subscribers_url(context, "")),
+        next_subscribers: readers
+            .next
+            .as_deref()
+            .map(|after| subscribers_url(context, after)),
         readers,
         events,
         service: &service,
@@ -169,6 +180,11 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         all: listing,
     };
     Ok(page.render()?)
+}
+
+/// The URL of this page with the subscribers from the cursor `after` on.
+fn subscribers_url(context: &PageContext, after: &str) -> String {
+    context.url_with("subscribersAfter", after) + "#subscribers"
 }
 
 /// The numbers at the top of the page.

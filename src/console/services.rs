@@ -308,6 +308,7 @@ impl<'a> SearchForm<'a> {
             namespace: self.namespace.into(),
             query: self.words.into(),
             limit: CONFIGS.into(),
+            after: context.param("configsAfter").into(),
             ..Default::default()
         };
         context.ask(endpoints::LIST_CONFIGS, &params).await

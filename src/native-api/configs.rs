@@ -151,6 +151,7 @@ fn config_filter(params: &ConfigListParams) -> ApiResult<ConfigFilter> {
         tags: params.tags.trim().into(),
         formats: params.format.trim().into(),
         content: params.content.trim().into(),
+        ignores_case: params.ignore_case.parse_or(false)?,
         after: decode_cursor(&params.after)?,
         ..whole_namespace
     })

@@ -13,14 +13,18 @@ use roster_ops::{
     configs::changes::ConfigChange,
     doctor::Diagnosis,
     explain::{ExplainQuery, MAX_EVENTS},
+    subscribers::{MAX_LISTED, MAX_PAGED},
 };
 use roster_schema::{
     ClientSearchParams, ClientSearchResult, DoctorFinding, DoctorParams, DoctorReport,
     ExplainParams, ExplainResponse, FoundClient, RecordedEvent, RegisteredInstance, ReplacedValues,
-    ServiceParams, ServiceSubscriber, Severity, SubscriberList, split_list,
+    ServiceSubscriber, Severity, SubscriberList, SubscriberListParams, split_list,
 };
 
-use crate::resolve;
+use crate::{
+    paging::{decode_cursor, encode_cursor},
+    resolve,
+};
 
 /// By default, `explain` covers this time until now.
 const DAY: Millis = 24 * 3_600_000;
@@ -259,10 +263,13 @@ pub(crate) async fn clients(
 /// on all nodes, and which of them lack its newest list.
 pub(crate) async fn subscribers(
     context: &Context,
-    params: ServiceParams,
+    params: SubscriberListParams,
 ) -> ApiResult<SubscriberList> {
+    let start: usize = decode_cursor(&params.after)?.unwrap_or(0);
+    let limit = params.limit.parse_positive_or(MAX_LISTED)?.min(MAX_LISTED);
+    let end = start.saturating_add(limit);
     let service = resolve::known_service(context, &params.service).await?;
-    let status = context.api.push_status(&service).await?;
+    let status = context.api.push_status_page(&service, start..end).await?;
 
     let mut subscribers = Vec::new();
     for (node, reader) in status.listed.entries {
@@ -279,6 +286,7 @@ pub(crate) async fn subscribers(
     }
 
     Ok(SubscriberList {
+        next: (end < MAX_PAGED && (end as u64) < status.count).then(|| encode_cursor(&end)),
         count: status.count,
         lagging_count: status.late,
         subscribers,

@@ -51,9 +51,9 @@ struct InstancePosition {
 }
 
 /// Which instances a request asks for.
-struct InstancePageFilter<'a> {
-    /// Texts of which `ip:port` must contain one. Empty for all instances.
-    address_parts: Vec<&'a str>,
+struct InstancePageFilter {
+    /// Texts in lower case, of which `ip:port` must contain one. Empty for all instances.
+    address_parts: Vec<String>,
     limit: usize,
     after: Option<InstancePosition>,
     offset: usize,
@@ -70,15 +70,18 @@ struct SelectedInstances {
     totals: InstanceTotals,
 }
 
-impl<'a> InstancePageFilter<'a> {
-    fn parse(params: &'a InstancePageParams) -> ApiResult<Self> {
+impl InstancePageFilter {
+    fn parse(params: &InstancePageParams) -> ApiResult<Self> {
         let after: Option<InstancePosition> = decode_cursor(&params.after)?;
         let offset = params.offset.parse()?.unwrap_or(0);
         if after.is_some() && offset > 0 {
             return Err(bad_request("give either after or offset"));
         }
 
-        let parts = params.address.split(',').map(str::trim);
+        let parts = params
+            .address
+            .split([',', '，'])
+            .map(|part| part.trim().to_lowercase());
         let order = params
             .sort
             .parse_order(&["address", "state", "weight", "registered"])?;
@@ -98,7 +101,7 @@ impl<'a> InstancePageFilter<'a> {
         if self.address_parts.is_empty() {
             return true;
         }
-        let address = format!("{ip}:{port}");
+        let address = format!("{ip}:{port}").to_lowercase();
         self.address_parts.iter().any(|part| address.contains(part))
     }
 

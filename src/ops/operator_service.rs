@@ -192,9 +192,10 @@ impl Operator for OperatorService {
         &self,
         request: Request<proto::ReadersRequest>,
     ) -> Result<Response<proto::ReadersAnswer>, Status> {
-        let service = self.service(request.into_inner().service.as_ref())?;
+        let proto::ReadersRequest { service, limit } = request.into_inner();
+        let service = self.service(service.as_ref())?;
         self.0
-            .local_push_status(&service)
+            .local_push_status(&service, usize::try_from(limit).unwrap_or(usize::MAX))
             .map(Response::new)
             .map_err(unavailable)
     }

@@ -1,7 +1,12 @@
 //! Lists the subscribers of services on all nodes, and which of them have acknowledged the newest
 //! list.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, HashMap},
+    ops::Range,
+    sync::Arc,
+};
 
 use compact_str::CompactString;
 use roster_auth::{AuthError, Authorized, Principal};
@@ -25,7 +30,9 @@ use crate::{
 };
 
 /// Limit for the subscribers in a [`PushStatus`].
-const MAX_LISTED: usize = 200;
+pub const MAX_LISTED: usize = 200;
+/// The end of the last page. Each node has to send all subscribers up to the end of a page.
+pub const MAX_PAGED: usize = 10_000;
 
 /// Which subscribers of a service have its newest list.
 pub struct PushStatus {
@@ -284,15 +291,26 @@ impl Ops {
         &self,
         service: &Authorized<ServiceKey>,
     ) -> Result<PushStatus, NodeError> {
+        self.push_status_page(service, 0..MAX_LISTED).await
+    }
+
+    /// Like [`Self::push_status`], but lists the subscribers whose index is in the range `page`.
+    pub async fn push_status_page(
+        &self,
+        service: &Authorized<ServiceKey>,
+        page: Range<usize>,
+    ) -> Result<PushStatus, NodeError> {
+        let limit = page.end.min(MAX_PAGED);
         let others = self.other_nodes();
         let ReadersAnswer {
             readers,
             mut count,
             mut late,
-        } = self.local_push_status(service)?;
+        } = self.local_push_status(service, limit)?;
 
         let request = proto::ReadersRequest {
             service: Some(encode_service(service)),
+            limit: limit as u64,
         };
         let mut lists = Vec::new();
         for (node, status) in others.gather(request).await {
@@ -306,7 +324,8 @@ impl Ops {
         listed
             .entries
             .sort_by(|(_, a), (_, b)| b.late.cmp(&a.late).then_with(|| a.client.cmp(&b.client)));
-        listed.entries.truncate(MAX_LISTED);
+        listed.entries.truncate(limit);
+        listed.entries.drain(..page.start.min(listed.entries.len()));
         Ok(PushStatus {
             listed,
             count,
@@ -315,10 +334,11 @@ impl Ops {
     }
 
     /// The subscribers of a service that are connected to this node, those without the newest list
-    /// first. Names at most [`MAX_LISTED`], but counts all.
+    /// first. Names at most `limit`, but counts all.
     pub(super) fn local_push_status(
         &self,
         service: &Authorized<ServiceKey>,
+        limit: usize,
     ) -> Result<ReadersAnswer, NodeError> {
         let Some((_, view)) = self.service(service)? else {
             return Ok(ReadersAnswer::default());
@@ -326,29 +346,31 @@ impl Ops {
 
         // The late subscribers have acknowledged at most the revision before the newest.
         let previous_revision = HybridTime(view.revision.0.saturating_sub(1));
-        let mut readers = Vec::new();
+        let mut lags = HashMap::new();
         let mut late = 0;
         self.for_each_unacked(service, previous_revision, &mut |subscription, millis| {
             late += 1;
-            if readers.len() < MAX_LISTED {
-                readers.push(reader(subscription, Some(millis)));
-            }
+            lags.insert(subscription.client.id.clone(), millis);
         })?;
 
-        // Fill the rest of the list with subscribers that are up to date.
+        // All nodes use the order of the merged list, so that its pages fit together.
+        let mut listed = Vec::new();
         for subscription in view.subscribers.values() {
-            if readers.len() >= MAX_LISTED {
-                break;
-            }
-            let client = subscription.client.id.as_str();
-            let is_listed = readers.iter().any(|listed| listed.client == client);
-            if !is_listed {
-                readers.push(reader(subscription, None));
-            }
+            let client = &subscription.client.id;
+            let rank = (Reverse(lags.get(client).copied()), client.as_str());
+            listed.push((rank, subscription));
         }
+        if listed.len() > limit {
+            listed.select_nth_unstable_by_key(limit, |(rank, _)| *rank);
+            listed.truncate(limit);
+        }
+        listed.sort_unstable_by_key(|(rank, _)| *rank);
 
+        let readers = listed
+            .into_iter()
+            .map(|((lag, _), subscription)| reader(subscription, lag.0));
         Ok(ReadersAnswer {
-            readers,
+            readers: readers.collect(),
             count: view.subscribers.len() as u64,
             late,
         })

@@ -32,7 +32,7 @@ pub static LIST_ALL_INSTANCES: Endpoint<InstancePageParams, InstancePage> =
     Endpoint::get("/roster/v1/services/instances");
 
 /// Lists the subscribers of a service on all nodes.
-pub static LIST_SUBSCRIBERS: Endpoint<ServiceParams, SubscriberList> =
+pub static LIST_SUBSCRIBERS: Endpoint<SubscriberListParams, SubscriberList> =
     Endpoint::get("/roster/v1/services/subscribers");
 
 /// Lists the callers and the callees of a service.

@@ -62,6 +62,13 @@ queries! {
         service: ServiceReference = NAMESPACE, GROUP, SERVICE;
     }
 
+    /// Names a service, and a page of its subscribers.
+    struct SubscriberListParams {
+        service: ServiceReference = NAMESPACE, GROUP, SERVICE;
+        limit: QueryNumber<usize> = PAGE_LIMIT;
+        after: QueryText = AFTER;
+    }
+
     /// Names the cluster of a service whose health check is shown.
     struct HealthCheckParams {
         service: ServiceReference = NAMESPACE, GROUP, SERVICE;
@@ -178,6 +185,7 @@ queries! {
             param("tags", "", "Its tags, separated by commas. A search needs one of them.");
         format: QueryText = param("format", "yaml", "Only these formats, separated by commas.");
         content: QueryText = param("content", "*", "Only this content. `*` stands for any text.");
+        ignore_case: QueryFlag = param("ignoreCase", "true", "All filters match in any case.");
         limit: QueryNumber<usize> = PAGE_LIMIT;
         after: QueryText = AFTER;
     }

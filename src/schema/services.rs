@@ -307,8 +307,11 @@ pub struct SubscriberList {
     pub count: u64,
     /// The number of subscribers that lack the newest list.
     pub lagging_count: u64,
-    /// The first subscribers, beginning with those that lack the newest list.
+    /// One page of the subscribers, beginning with those that lack the newest list.
     pub subscribers: Vec<ServiceSubscriber>,
+    /// The value of the parameter `after` for the next page. Null on the last page, and after
+    /// 10,000 subscribers.
+    pub next: Option<String>,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.

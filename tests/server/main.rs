@@ -17,6 +17,7 @@ mod config_tools;
 mod configs;
 mod connection;
 mod console;
+mod console_lists;
 mod console_messages;
 mod context;
 mod copies;

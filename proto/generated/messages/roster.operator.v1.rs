@@ -270,6 +270,9 @@ pub struct DrainAnswer {
 pub struct ReadersRequest {
     #[prost(message, optional, tag = "1")]
     pub service: ::core::option::Option<super::super::peer::v1::Service>,
+    /// The most subscribers to name.
+    #[prost(uint64, tag = "2")]
+    pub limit: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ReadersAnswer {

@@ -1,6 +1,6 @@
 //! Finds configs by their names, attributes and contents.
 
-use std::ops::Range;
+use std::{borrow::Cow, ops::Range};
 
 use compact_str::CompactString;
 use roster_auth::Principal;
@@ -30,6 +30,8 @@ pub struct ConfigFilter {
     pub formats: CompactString,
     /// A pattern for the content.
     pub content: CompactString,
+    /// Whether the patterns and the application match in any case.
+    pub ignores_case: bool,
     /// Any of these serial numbers, sorted.
     pub serials: Vec<u64>,
     /// Only the configs whose names sort after these, for a later page.
@@ -68,10 +70,23 @@ impl ConfigFilter {
             })
     }
 
+    /// The form in which the filter compares a text.
+    fn fold_case<'a>(&self, text: &'a str) -> Cow<'a, str> {
+        if self.ignores_case {
+            text.to_lowercase().into()
+        } else {
+            text.into()
+        }
+    }
+
+    fn matches(&self, pattern: &str, text: &str) -> bool {
+        matches_pattern(&self.fold_case(pattern), &self.fold_case(text))
+    }
+
     /// Whether the group and the `dataId` match their patterns, and contain all words.
     fn matches_name(&self, ConfigKey { group, id, .. }: &ConfigKey) -> bool {
-        (self.group.is_empty() || matches_pattern(&self.group, group))
-            && (self.id.is_empty() || matches_pattern(&self.id, id))
+        (self.group.is_empty() || self.matches(&self.group, group))
+            && (self.id.is_empty() || self.matches(&self.id, id))
             && self
                 .words
                 .iter()
@@ -81,11 +96,13 @@ impl ConfigFilter {
     /// Whether a config passes the conditions on application, tags, format and serial number.
     fn matches_attributes(&self, config: &Config) -> bool {
         let attributes = &config.attributes;
-        let app_matches = self.app.is_empty() || attributes.app.as_ref() == Some(&self.app);
+        let app_matches = self.app.is_empty()
+            || attributes
+                .app
+                .as_ref()
+                .is_some_and(|app| self.fold_case(app) == self.fold_case(&self.app));
         let tag_matches = is_empty_or_any(&self.tags, |pattern| {
-            attributes
-                .each_tag()
-                .any(|tag| matches_pattern(pattern, tag))
+            attributes.each_tag().any(|tag| self.matches(pattern, tag))
         });
         let format_matches = is_empty_or_any(&self.formats, |format| {
             format.eq_ignore_ascii_case(attributes.format.name())
@@ -97,7 +114,7 @@ impl ConfigFilter {
     }
 
     fn matches_content(&self, config: &Config) -> bool {
-        self.content.is_empty() || matches_pattern(&self.content, &config.content.text())
+        self.content.is_empty() || self.matches(&self.content, &config.content.text())
     }
 }
 

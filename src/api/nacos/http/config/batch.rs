@@ -23,6 +23,11 @@ const NO_DATA: u32 = 100_005;
 const NOTHING_SELECTED: u32 = 100_006;
 
 const IDS: Param = Param::text("ids", "", "Ids of configs, separated by commas.");
+const IGNORE_CASE: Param = Param::text(
+    "ignoreCase",
+    "false",
+    "With `true`, all filters match in any case. Only Roster has this parameter.",
+);
 const POLICY: Param = Param::text(
     "policy",
     "SKIP",
@@ -45,7 +50,7 @@ const SOURCES: Param = Param::json(
 pub(super) const EXPORT: Operation = Operation::new(OperationId::ExportConfigs, |call| {
     export(call, IndexFormat::Yaml)
 })
-.params(&[PATTERN, ANY_GROUP, NAMESPACE, APP, IDS]);
+.params(&[PATTERN, ANY_GROUP, NAMESPACE, APP, IDS, IGNORE_CASE]);
 
 pub(super) const IMPORT: Operation = Operation::new(OperationId::ImportConfigs, import)
     .params(&[
@@ -190,6 +195,7 @@ pub(super) fn export(call: &NacosCall<'_>, format: IndexFormat) -> Result<NextSt
     call.reject_other_modes(&["export", "exportV2"])?;
     let mut filter = ConfigFilter {
         serials: call.config_ids()?,
+        ignores_case: call.given(IGNORE_CASE.name) == Some("true"),
         ..read::filter(call)?
     };
     // An id identifies a config across namespaces. So ids without a namespace are sought in all.
