@@ -116,6 +116,11 @@ impl ConfigPage<'_> {
             .map(|one| &one.version)
     }
 
+    /// Whether some versions belong to a deleted namespace with the same ID.
+    fn has_sealed_versions(&self) -> bool {
+        self.versions.iter().any(|entry| entry.sealed)
+    }
+
     /// The current version of each gray release.
     fn grays(&self) -> Vec<&ConfigVersion> {
         self.running()

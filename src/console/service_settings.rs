@@ -50,8 +50,18 @@ impl SettingsPage<'_> {
     }
 }
 
+/// The instances and networks that get the secrets of a check, as its form has them.
+fn recipients(check: &ClusterHealthCheck) -> String {
+    check
+        .secret_recipients
+        .as_deref()
+        .unwrap_or_default()
+        .join(", ")
+}
+
 /// What the form for a health check shows, apart from what may be secret.
-fn seen_check(ClusterHealthCheck { checker, port, .. }: &ClusterHealthCheck) -> String {
+fn seen_check(check: &ClusterHealthCheck) -> String {
+    let ClusterHealthCheck { checker, port, .. } = check;
     let path = checker.path.as_deref().map(Secret::from);
     seen(&json!({
         "check": checker.kind,
@@ -62,6 +72,7 @@ fn seen_check(ClusterHealthCheck { checker, port, .. }: &ClusterHealthCheck) -> 
         "timeoutMillis": checker.timeout_millis,
         "failureThreshold": checker.failure_threshold,
         "successThreshold": checker.success_threshold,
+        "secretRecipients": recipients(check),
     }))
 }
 

@@ -3,7 +3,7 @@
 use serde_json::{Value, json};
 
 use crate::support::{
-    EmbeddedNode, Node,
+    EmbeddedNode, HttpRequest, Node,
     auth::{ADMIN, ask, auth_on, done, log_in, post_json, read, user},
     parsed,
 };
@@ -108,6 +108,14 @@ async fn neither_team_reads_the_data_of_the_other() {
         }
 
         assert_eq!(scene.versions(admin).await[1]["sealed"], true);
+        let history = "/console/config?namespace=shop&dataId=db";
+        for (token, marks) in [(admin, 1), (&new_team, 0)] {
+            let cookie = format!("roster-session={token}");
+            let request = HttpRequest::new("GET", history).headers(&[("Cookie", &cookie)]);
+            let page = request.to(node).await.text();
+            assert!(page.contains("new-password"));
+            assert_eq!(page.matches(">Deleted namespace<").count(), marks);
+        }
         assert_eq!(
             post_json(node, "/roster/v1/configs/restore", admin, &restore).await,
             200
