@@ -2,6 +2,7 @@
 
 import { connect } from "node:http2";
 import { connect as connectSocket } from "node:net";
+import { Duplex, PassThrough } from "node:stream";
 
 const HEALTH_CHECK_MILLIS = 5_000;
 
@@ -14,11 +15,14 @@ const field = (number, ...parts) => {
 
 export class NacosClient {
   /** `ip` is the address that the client reports as its own. Its connection comes from there too, so it must be on loopback. Without a `token`, it is the admin. */
-  static async connect(node, app, ip = "", token = undefined) {
+  static async connect(node, app, ip = "", token = undefined, canFreeze = false) {
     const client = Object.assign(new NacosClient(), { ip });
     client.token = token ?? (await node.token());
     client.socket = connectSocket({ port: node.grpcPort, host: "127.0.0.1", localAddress: ip || undefined });
-    client.session = connect(`http://127.0.0.1:${node.grpcPort}`, { createConnection: () => client.socket }).on("error", () => {});
+    client.transport = canFreeze ? new PassThrough() : undefined;
+    const connection = canFreeze ? Duplex.from({ readable: client.socket, writable: client.transport }) : client.socket;
+    client.transport?.pipe(client.socket);
+    client.session = connect(`http://127.0.0.1:${node.grpcPort}`, { createConnection: () => connection }).on("error", () => {});
     const stream = client.open("/BiRequestStream/requestBiStream");
     stream.write(client.message("ConnectionSetupRequest", { clientVersion: "Nacos-Java-Client:v2.5.1", labels: { AppName: app } }));
     stream.on("data", (bytes) => {
@@ -73,6 +77,11 @@ export class NacosClient {
   /** Listens to a config, without having its content. */
   listen(tenant, dataId, group = "DEFAULT_GROUP") {
     return this.call("ConfigBatchListenRequest", { listen: true, configListenContexts: [{ tenant, group, dataId, md5: "" }] });
+  }
+
+  /** Sends nothing more, like a frozen process. Only for a client that `canFreeze`. */
+  freeze() {
+    this.transport.unpipe();
   }
 
   kill() {

@@ -41,6 +41,19 @@ async function describeTogether(session) {
   await session.pressAndLoad("Publish mine anyway");
 }
 
+async function promoteAfterDescription(session) {
+  const dataId = "promoted.yaml";
+  await session.publish(dataId, "a: 1", { description: "first" });
+  await session.publish(dataId, "a: 2", { grayTag: "blue" });
+  await session.open("config", { dataId });
+  await session.publish(dataId, "a: 1", { description: "by Bob" });
+  await press(session.page, "Promote to all clients");
+  await session.dialog.waitFor();
+  await session.pressAndLoad("Publish");
+  const { content, description } = await session.get("/configs/content", { dataId });
+  must(content === "a: 2" && description === "by Bob", `${description}: ${content}`);
+}
+
 async function widenGrayRelease(session) {
   const { page, dialog, editor } = session;
   const dataId = "gray.yaml";
@@ -215,6 +228,7 @@ export const EDITOR_TASKS = {
 };
 const TASKS = {
   ...EDITOR_TASKS,
+  "a promotion keeps a colleague's description": promoteAfterDescription,
   "Undo leaves a colleague's later weight": undoAfterColleague,
   "enables a drained instance without a warning": enableDrained,
   "adds a member to a team, which keeps its access": addMember,

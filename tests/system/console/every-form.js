@@ -2,7 +2,7 @@
 // the last click. The templates say which forms there are, so a new one fails this test until it has a case.
 
 import { readdirSync, readFileSync } from "node:fs";
-import { PASSWORD } from "./node.js";
+import { PASSWORD, RosterNode } from "./node.js";
 import { logInAs, must, openPage, press, step } from "./steps.js";
 
 // `run` copies this file into `.cache/`.
@@ -12,14 +12,6 @@ const WITHOUT_CASE = {
   COMPARE_CONFIG: "only reads",
   DOWNLOAD_BACKUP: "only reads",
   WATCH_SERVICES: "only reads",
-  REVOKE_IDENTITY: "has no fields and only one result; sign-on.js uses it",
-  RESTORE_IDENTITY: "has no fields and only one result; sign-on.js uses it",
-  CREATE_FIRST_ADMIN: "has no plan, and fails if there is an admin",
-  JOIN_CLUSTER: "has no plan, and replaces no stored value",
-  REMOVE_NODE: "has no plan, and replaces no stored value",
-  PROMOTE_NODE: "has no plan, and replaces no stored value",
-  DEMOTE_NODE: "has no plan, and replaces no stored value",
-  TRANSFER_LEADERSHIP: "has no plan, and replaces no stored value",
 };
 /** The templates that may have forms without a plan. */
 const WITHOUT_PLAN = ["cluster.html", "parts.html", "users.html"];
@@ -27,13 +19,16 @@ const WITHOUT_PLAN = ["cluster.html", "parts.html", "users.html"];
 const STOPPED = "#confirm[open], #review[open] .plan, output.bad:not(:empty), #toast.bad:not(:empty), form :invalid:focus";
 const ERROR = "output.bad:not(:empty), #toast.bad:not(:empty)";
 const DAY = 86_400_000;
+/** A provider for single sign-on that never answers. Identities can be revoked without it. */
+const ISSUER = "http://127.0.0.1:1";
 
 /**
  * The cases, by endpoint. After `arrange`, Ann opens `page` and presses the button `opens`. She enters the `fields` by their names, and
  * presses `previews`, or waits until the preview on the page `shows` her input. Then Bob makes the change `meanwhile`, and Ann presses
- * `sends`. That must change nothing, unless both changes `addUp`.
+ * `sends`. That must change nothing, unless both changes `addUp`. A form without a plan may send its request, but must leave the
+ * `state` as Bob has left it. A case may be `on` another node.
  */
-function cases(node, source) {
+function cases(node, source, withoutUsers, members) {
   const post = (path, body) => node.ask("POST", `/roster/v1${path}`, body);
   const remove = (path, query) => node.ask("DELETE", `/roster/v1${path}?${new URLSearchParams(query)}`);
   const publish = (dataId, content, more) => post("/configs/content", { dataId, content, ...more });
@@ -58,6 +53,22 @@ function cases(node, source) {
     fields,
     meanwhile,
     sends: (page) => page.getByRole("region", { name: region, exact: true }).getByRole("button", { name: "Save" }).click(),
+  });
+
+  const revoke = (subject) => post("/access/revocations", { identity: `${ISSUER}#${subject}`, force: true });
+  const restore = (subject) => remove("/access/revocations", { identity: `${ISSUER}#${subject}` });
+  const [first, second, third] = members.map(({ url }) => new URL(url).host);
+  const changeMember = (change, address) => members[0].ask("POST", `/roster/v1/cluster/${change}`, { address });
+  const removeMember = (address) => members[0].ask("DELETE", `/roster/v1/cluster/members?address=${address}`);
+  const membership = (form) => ({
+    on: members[0],
+    page: "cluster",
+    sends: "Confirm",
+    state: async () => {
+      const group = (await members[0].get("/cluster")).raft;
+      return [group.leader, ...group.members.map(({ address, suffrage }) => `${address} ${suffrage}`)].join();
+    },
+    ...form,
   });
 
   return {
@@ -261,6 +272,39 @@ function cases(node, source) {
       sends: "Allow",
     },
 
+    REVOKE_IDENTITY: {
+      arrange: () => revoke("eve").then(() => restore("eve")),
+      page: "users",
+      previews: `Revoke ${ISSUER}#eve`,
+      meanwhile: () => revoke("eve"),
+      sends: "Confirm",
+    },
+    RESTORE_IDENTITY: { arrange: () => revoke("tom"), page: "users", meanwhile: () => restore("tom"), sends: `Restore ${ISSUER}#tom` },
+    CREATE_FIRST_ADMIN: {
+      on: withoutUsers,
+      page: "users",
+      opens: "Create the admin nacos",
+      fields: { password: "chosen by Ann" },
+      meanwhile: () => withoutUsers.ask("POST", "/roster/v1/access/admin", { password: PASSWORD }),
+      sends: "Create",
+      state: async () => {
+        const login = await fetch(`${withoutUsers.url}/v3/auth/user/login`, { method: "POST", body: new URLSearchParams({ username: "nacos", password: PASSWORD }) });
+        return login.status;
+      },
+    },
+
+    TRANSFER_LEADERSHIP: membership({ arrange: () => changeMember("leader", first), previews: `Make leader: ${third}`, meanwhile: () => changeMember("demote", third) }),
+    JOIN_CLUSTER: membership({
+      arrange: () => changeMember("promote", third),
+      opens: "Add a node",
+      fields: { address: third },
+      meanwhile: () => changeMember("demote", third),
+      sends: "Add",
+    }),
+    DEMOTE_NODE: membership({ arrange: () => changeMember("promote", third), previews: `Make non-voter: ${third}`, meanwhile: () => changeMember("demote", third) }),
+    PROMOTE_NODE: membership({ previews: `Make voter: ${third}`, meanwhile: () => removeMember(third) }),
+    REMOVE_NODE: membership({ previews: `Remove: ${second}`, meanwhile: () => removeMember(second) }),
+
     LINK_SITE: { page: "origins", opens: "Link a site", fields: { site: "west", ...remote }, meanwhile: () => link("west", 2), sends: "Link" },
     UNLINK_SITE: { arrange: () => link("west", 2), page: "origins", previews: "Unlink", meanwhile: () => link("west", 3), sends: "Confirm" },
     START_MIGRATION: { page: "origins", opens: "Migrate from Nacos", fields: { ...remote, readOnly: true }, meanwhile: migrate, sends: "Start" },
@@ -270,8 +314,8 @@ function cases(node, source) {
   };
 }
 
-/** A zip file with one config. */
-async function exported(node, dataId) {
+/** A zip file with the configs that match `dataId`. */
+export async function exported(node, dataId) {
   const query = new URLSearchParams({ dataId, accessToken: await node.token() });
   const response = await fetch(`${node.url}/v3/console/cs/config/export2?${query}`);
   return { name: "configs.zip", mimeType: "application/zip", buffer: Buffer.from(await response.arrayBuffer()) };
@@ -338,9 +382,15 @@ async function tryForm(page, node, form) {
   if (form.shows) await page.locator(".plan").getByText(form.shows).waitFor();
   if (form.previews) {
     await click(form.previews);
-    await page.locator(":is(#confirm, #review)[open] .plan").waitFor();
+    await page.locator(form.state ? "#confirm[open]" : ":is(#confirm, #review)[open] .plan").waitFor();
   }
   await form.meanwhile();
+  if (form.state) {
+    const before = await form.state();
+    await Promise.all([page.waitForResponse(isChange), click(form.sends)]);
+    const after = await form.state();
+    return must(after === before, `the colleague has left ${before}, but now it is ${after}`);
+  }
   await click(form.sends);
   const outcome = form.addUp ? "#toast:text-matches('^Done')" : form.previews ? `${ERROR}, #confirm[open] .lines` : `${ERROR}, #confirm[open]`;
   await page.locator(outcome).first().waitFor();
@@ -358,17 +408,33 @@ function checkCoverage(names) {
   must(unplanned.sort().join() === WITHOUT_PLAN.join(), `these templates have forms without a plan: ${unplanned}`);
 }
 
-export async function tryEveryForm(browser, node, source) {
-  const all = cases(node, source);
+async function tryCases(browser, node, all) {
   await step("each form has a case", () => checkCoverage(Object.keys(all)));
 
-  await Promise.all([node.token(), source.token()]);
-  const first = await openPage(browser);
-  await logInAs(first, node, "nacos", PASSWORD);
-  const storageState = await first.context().storageState();
+  const sessions = new Map();
   for (const [name, form] of Object.entries(all)) {
-    const page = await openPage(browser, { storageState });
-    await step(`${name} overwrites nothing unseen`, () => tryForm(page, node, form));
+    const target = form.on ?? node;
+    if (!sessions.has(target)) {
+      const page = await openPage(browser);
+      if (target.hasUsers) await target.token().then(() => logInAs(page, target, "nacos", PASSWORD));
+      sessions.set(target, await page.context().storageState());
+      await page.context().close();
+    }
+    const page = await openPage(browser, { storageState: sessions.get(target) });
+    await step(`${name} overwrites nothing unseen`, () => tryForm(page, target, form));
     await page.context().close();
+  }
+}
+
+export async function tryEveryForm(browser, program) {
+  const node = await RosterNode.start(program, ["--port", "0", "--oidc-issuer", ISSUER, "--oidc-roles", "platform=ROLE_ADMIN"]);
+  const source = await RosterNode.start(program);
+  const withoutUsers = await RosterNode.start(program, undefined, "off", false);
+  const members = await RosterNode.startCluster(program);
+  try {
+    await source.token();
+    await tryCases(browser, node, cases(node, source, withoutUsers, members));
+  } finally {
+    for (const started of [node, source, withoutUsers, ...members]) started.stop();
   }
 }

@@ -1,6 +1,7 @@
 // A node in its own process, with services, subscribers and a config, and requests to its API.
 
 import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
@@ -51,26 +52,36 @@ export async function freePort() {
 
 export class RosterNode {
   /** Starts a node, and waits until it is ready. `settings` replace the free port. */
-  static async start(program, settings = ["--port", "0"], auth = "on") {
+  static async start(program, settings = ["--port", "0"], auth = "on", hasUsers = true) {
     const data = mkdtempSync(join(tmpdir(), "roster-console-"));
-    const environment = { ...process.env, ROSTER_ADMIN_PASSWORD: PASSWORD, ROSTER_PROBE_TARGETS: "loopback", ROSTER_PEER_SECRET: PASSWORD.repeat(3) };
-    const child = spawn(program, ["server", ...settings, "--data", data, "--auth", auth], {
-      env: environment,
-      stdio: ["ignore", "ignore", "pipe"],
-    });
-    const node = new RosterNode();
-    Object.assign(node, { child, data });
-    for await (const line of createInterface(child.stderr)) {
+    const env = { ...process.env, ROSTER_PROBE_TARGETS: "loopback", ROSTER_PEER_SECRET: PASSWORD.repeat(3) };
+    if (hasUsers) env.ROSTER_ADMIN_PASSWORD = PASSWORD;
+    const launch = () => spawn(program, ["server", ...settings, "--data", data, "--auth", auth], { env, stdio: ["ignore", "ignore", "pipe"] });
+    const node = Object.assign(new RosterNode(), { data, launch, hasUsers });
+    await node.run();
+    return node;
+  }
+
+  async run() {
+    this.child = this.launch();
+    this.url = undefined;
+    for await (const line of createInterface(this.child.stderr)) {
       const ready = line.match(READY);
       if (ready) {
-        node.url = `http://${ready[1]}`;
-        node.grpcPort = Number(ready[2]);
+        this.url = `http://${ready[1]}`;
+        this.grpcPort = Number(ready[2]);
         break;
       }
     }
-    child.stderr.resume();
-    if (!node.url) throw new Error("the node did not start");
-    return node;
+    this.child.stderr.resume();
+    if (!this.url) throw new Error("the node did not start");
+  }
+
+  /** Stops the node in an orderly way, and starts it with the same data. */
+  async restart() {
+    this.child.kill("SIGTERM");
+    await once(this.child, "exit");
+    await this.run();
   }
 
   /** Starts three nodes as a cluster. `more` gets the address of the first one, and returns further settings. */
@@ -86,9 +97,9 @@ export class RosterNode {
     return JSON.parse(await this.ask("GET", `/roster/v1${path}?${new URLSearchParams(query)}`));
   }
 
-  /** Sends a request with the login of the admin. */
-  async ask(method, path, body) {
-    const login = Buffer.from(`nacos:${PASSWORD}`).toString("base64");
+  /** Sends a request with the login of the admin, or of another `user`. */
+  async ask(method, path, body, user = "nacos") {
+    const login = Buffer.from(`${user}:${PASSWORD}`).toString("base64");
     const headers = { authorization: `Basic ${login}`, "content-type": "application/json", "user-agent": AGENT };
     for (;;) {
       const response = await fetch(this.url + path, { method, headers, body: body && JSON.stringify(body) });

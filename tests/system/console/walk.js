@@ -6,11 +6,12 @@ import { chromium, firefox } from "playwright-core";
 import { watchCluster } from "./cluster.js";
 import { EDITOR_TASKS, workBesideColleague } from "./colleagues.js";
 import { workDaily } from "./daily.js";
+import { DEAD_END_TASKS } from "./dead-ends.js";
 import { runDubbo } from "./dubbo.js";
 import { tryEveryForm } from "./every-form.js";
 import { compareOverviews, rehearse } from "./incidents.js";
 import { maintainHost } from "./maintenance.js";
-import { PASSWORD, RosterNode } from "./node.js";
+import { freePort, PASSWORD, RosterNode } from "./node.js";
 import { migrate } from "./origins.js";
 import { previewChanges } from "./plans.js";
 import { useThroughProxy } from "./proxy.js";
@@ -20,6 +21,7 @@ import { compareSpeed } from "./speed.js";
 import { checkStatus } from "./status.js";
 import { accessible, DESKTOP, finish, inspect, logInAs, must, openPage, PHONE, scriptErrors, step, TABLET } from "./steps.js";
 import { seeTemporaryState } from "./temporary-state.js";
+import { TRUTH_TASKS } from "./truth.js";
 import { typeWrongNames } from "./wrong-names.js";
 
 const [program, executablePath, pictures, firefoxPath] = process.argv.slice(2);
@@ -184,8 +186,8 @@ async function useLargeNode(browser, node) {
 }
 
 /** Runs `part` with a new node. */
-async function withNode(part) {
-  const node = await RosterNode.start(program);
+async function withNode(part, settings) {
+  const node = await RosterNode.start(program, settings);
   await part(node).finally(() => node.stop());
 }
 
@@ -218,8 +220,10 @@ const PARTS = {
   "temporary-state": () => seeTemporaryState(browser, program, pictures),
   plans: () => previewChanges(browser, program, pictures),
   colleagues: () => withNode((node) => workBesideColleague(browser, node, pictures)),
+  truth: async () => withNode((node) => workBesideColleague(browser, node, pictures, TRUTH_TASKS), ["--port", String(await freePort())]),
+  "dead-ends": () => withNode((node) => workBesideColleague(browser, node, pictures, DEAD_END_TASKS)),
   firefox: () => withNode(editInFirefox),
-  "every-form": () => withNode((node) => withNode((source) => tryEveryForm(browser, node, source))),
+  "every-form": () => tryEveryForm(browser, program),
   rotation: () => rotatePassword(browser, program, pictures),
   origins: () => migrate(browser, program, pictures),
   "sign-on": () => signOn(browser, program, pictures),
