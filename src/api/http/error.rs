@@ -486,6 +486,7 @@ mod tests {
                 .lines()
                 .filter_map(|line| Some(line.split_once(" = ")?.0))
                 .filter(|id| !id.starts_with("with-"))
+                .filter(|id| !include_str!("fields.rs").contains(&format!("\"{id}\"")))
                 .collect();
             assert_eq!(
                 ids,
