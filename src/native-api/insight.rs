@@ -113,7 +113,7 @@ pub(crate) async fn cluster_trend(
 
     let points = samples.iter().map(|sample| ClusterTrendPoint {
         at: sample.at,
-        instance_count: sample.instances.filter(|_| shows_instances),
+        instance_count: (shows_instances && !sample.instances_unknown).then_some(sample.instances),
         connections: sample.connections,
         mean_push_millis: sample.push_millis.checked_div(sample.pushes),
         max_push_millis: (sample.pushes > 0).then_some(sample.slowest_push),

@@ -419,9 +419,8 @@ pub struct LoadSample {
     /// Milliseconds since 1970.
     #[prost(uint64, tag = "1")]
     pub at: u64,
-    /// Absent if the node no longer knows the number for the requested namespaces.
-    #[prost(uint64, optional, tag = "2")]
-    pub instances: ::core::option::Option<u64>,
+    #[prost(uint64, tag = "2")]
+    pub instances: u64,
     #[prost(uint64, tag = "3")]
     pub connections: u64,
     /// Acknowledged pushes since the sample before, with the sum and the maximum of their delays in milliseconds.
@@ -431,6 +430,9 @@ pub struct LoadSample {
     pub push_millis: u64,
     #[prost(uint64, tag = "6")]
     pub slowest_push: u64,
+    /// Whether the node no longer knows the instances of the requested namespaces. They are 0 then.
+    #[prost(bool, tag = "7")]
+    pub instances_unknown: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LookupRequest {

@@ -64,13 +64,18 @@ fn in_steps<'a>(samples: impl Iterator<Item = &'a LoadSample>, step: Millis) -> 
 fn merge_nodes(samples: impl Iterator<Item = LoadSample>) -> Vec<LoadSample> {
     let mut steps = BTreeMap::<Millis, LoadSample>::new();
     for sample in samples {
-        let sum = steps.entry(sample.at).or_default();
+        let sum = steps.entry(sample.at).or_insert(LoadSample {
+            instances_unknown: true,
+            ..LoadSample::default()
+        });
+        let instances_unknown = sum.instances_unknown && sample.instances_unknown;
         let instances = sum.instances.max(sample.instances);
         let connections = sum.connections + sample.connections;
         append(
             sum,
             &LoadSample {
                 instances,
+                instances_unknown,
                 connections,
                 ..sample
             },
@@ -106,7 +111,8 @@ impl Ops {
         let pushes = self.metrics.take_push_delays();
         let sample = LoadSample {
             at,
-            instances: Some(instances.total() as u64),
+            instances: instances.total() as u64,
+            instances_unknown: false,
             connections: self.connections.len() as u64,
             pushes: pushes.count,
             push_millis: pushes.total.as_millis() as u64,
@@ -193,7 +199,8 @@ mod tests {
     fn sample(at: Millis, instances: u64, connections: u64, slowest_push: u64) -> LoadSample {
         LoadSample {
             at,
-            instances: Some(instances),
+            instances,
+            instances_unknown: false,
             connections,
             pushes: 1,
             push_millis: slowest_push,
@@ -216,7 +223,8 @@ mod tests {
         let all = merge_nodes(one.into_iter().chain(other));
         let first = LoadSample {
             at: 10,
-            instances: Some(7),
+            instances: 7,
+            instances_unknown: false,
             connections: 6,
             pushes: 3,
             push_millis: 60,

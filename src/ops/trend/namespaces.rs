@@ -71,8 +71,8 @@ impl NamespaceHistory {
         self.current.keys().chain(changed).collect()
     }
 
-    /// Replaces the instance count of each sample by the sum of `namespaces` at its time, or by
-    /// `None` if that is no longer known. The oldest sample comes first.
+    /// Replaces the instance count of each sample by the sum of `namespaces` at its time, or
+    /// marks it as unknown. The oldest sample comes first.
     pub(super) fn restrict(&self, samples: &mut [LoadSample], namespaces: &[String]) {
         let mut counts = BTreeMap::new();
         for namespace in namespaces.iter().map(String::as_str) {
@@ -89,7 +89,8 @@ impl NamespaceHistory {
                     *count = change.before;
                 }
             }
-            sample.instances = (sample.at >= self.known_since).then_some(sum);
+            sample.instances_unknown = sample.at < self.known_since;
+            sample.instances = if sample.instances_unknown { 0 } else { sum };
         }
     }
 }
@@ -106,7 +107,7 @@ mod tests {
         });
         let namespaces = Vec::from_iter(namespaces.iter().map(ToString::to_string));
         history.restrict(&mut samples, &namespaces);
-        samples.map(|sample| sample.instances)
+        samples.map(|sample| (!sample.instances_unknown).then_some(sample.instances))
     }
 
     #[test]
