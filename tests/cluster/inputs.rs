@@ -427,6 +427,7 @@ async fn a_misplaced_file_stops_an_apply_or_an_import() {
     for (name, cause) in [
         ("repo/g/.namespace", declaration),
         ("repo/.namespace.txt", declaration),
+        ("repo/.namespace.yaml", declaration),
         ("repo/namespace", declaration),
         (".namespace", declaration),
         ("repo/stray.yaml", "has no group"),
@@ -444,5 +445,27 @@ async fn a_misplaced_file_stops_an_apply_or_an_import() {
     desk.write("added.zip", zip);
     desk.run("config import added.zip", false, "g/b").await;
 
+    desk.write(
+        "deep.zip",
+        zipped(&[("g/a", b"1"), ("g/.namespace", b"prod")]),
+    );
+    desk.run("config import deep.zip", false, declaration).await;
     assert_eq!(config(&desk.node, "a").await.0, 404);
+
+    // The files of tools are no configs, and stop nothing.
+    desk.write(
+        "checkout.zip",
+        zipped(&[
+            ("g/a", b"1"),
+            (".git/config", b"token"),
+            ("g/Thumbs.db", b"x"),
+        ]),
+    );
+    desk.run("config import checkout.zip", true, "imported 1 config")
+        .await;
+    for name in ["repo/pom.xml", "repo/__MACOSX/g/._a", "repo/g/Thumbs.db"] {
+        desk.write(name, "x");
+    }
+    desk.run("config apply repo", true, "").await;
+    assert_eq!(config(&desk.node, "Thumbs.db").await.0, 404);
 }

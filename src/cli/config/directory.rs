@@ -556,9 +556,11 @@ impl DirectoryArgs {
             );
         }
 
-        // A declaration that is one folder too high must not lead to the default namespace.
-        let above = self.dir.join("..").join(NAMESPACE_FILE);
-        if declared.is_none() && self.namespace.is_none() && above.is_file() {
+        // A declaration that is too high must not lead to the default namespace.
+        if declared.is_none()
+            && self.namespace.is_none()
+            && let Some(above) = find_declaration_above(&self.dir)
+        {
             return Err(LayoutError::MisplacedNamespace)
                 .context(format!("nothing was changed: {}", above.display()));
         }
@@ -575,18 +577,30 @@ impl DirectoryArgs {
     }
 }
 
+/// A `.namespace` in the parent of a directory, or further up in its Git checkout.
+fn find_declaration_above(dir: &Path) -> Option<PathBuf> {
+    let dir = dir.canonicalize().ok()?;
+    let checkout = dir
+        .ancestors()
+        .position(|folder| folder.join(".git").exists());
+    let parents = dir.ancestors().skip(1).take(checkout.unwrap_or(0).max(1));
+    parents
+        .map(|parent| parent.join(NAMESPACE_FILE))
+        .find(|file| file.is_file())
+}
+
 impl ConfigDirectory {
     /// Reads all files of all groups. Fails if there is no group.
     fn read_files(&self) -> anyhow::Result<DirectoryContents> {
         let mut contents = DirectoryContents::default();
         for (group, dir) in entries(&self.dir)? {
-            if group.starts_with('.') || !dir.is_dir() {
+            if layout::is_of_tool(&group, "") || !dir.is_dir() {
                 leave_out(&group, &dir)?;
                 continue;
             }
             check_inside(&self.dir, &dir)?;
             for (id, path) in entries(&dir)? {
-                if id.starts_with('.') {
+                if id.starts_with('.') || layout::is_of_tool(&group, &id) {
                     leave_out(&format!("{group}/{id}"), &path)?;
                     continue;
                 }
@@ -707,6 +721,15 @@ impl ConfigDirectory {
             let was_applied_with_mark = (file.as_ref().zip(last_applied))
                 .is_some_and(|(file, entry)| file.matches_with_mark(&entry.md5));
             let stored_md5 = version.map_or("", |version| &version.md5);
+            if file
+                .as_ref()
+                .is_some_and(|file| file.matches_with_mark(stored_md5))
+            {
+                warn(format_args!(
+                    "{} keeps its byte order mark; to remove it, save the file without it",
+                    printable(&path)
+                ));
+            }
             let content = file.map(|file| file.into_content(stored_md5));
             let change = FileChange::new(key, content, listed, version, last_applied);
 

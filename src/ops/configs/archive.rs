@@ -373,12 +373,13 @@ impl ArchiveIndex {
         Ok(index)
     }
 
-    /// Splits a file name into group and `dataId`. `None` if the file is misplaced, or if macOS has
+    /// Splits a file name into group and `dataId`. `None` if the file is misplaced, or if a tool has
     /// added it.
     fn split_config_name<'a>(&self, name: &'a str) -> Option<(&'a str, &'a str)> {
         let (group, id) = name.split_once('/')?;
-        let is_macos_file = group == "__MACOSX" || id == ".DS_Store";
-        if id.contains('/') || (is_macos_file && !self.entries.contains_key(name)) {
+        let is_declaration = id.starts_with('.') && layout::resembles_namespace_file(id);
+        let is_no_config = is_declaration || layout::is_of_tool(group, id);
+        if id.contains('/') || (is_no_config && !self.entries.contains_key(name)) {
             return None;
         }
         Some((group, id))

@@ -7,6 +7,23 @@ use thiserror::Error;
 /// The file in which a directory declares its namespace.
 pub const NAMESPACE_FILE: &str = ".namespace";
 
+/// Files of build tools and pipelines, which repositories have at their top.
+const PROJECT_FILES: [&str; 13] = [
+    "azure-pipelines",
+    "bitbucket-pipelines",
+    "buildspec",
+    "cloudbuild",
+    "compose",
+    "docker-compose",
+    "gradle",
+    "kustomization",
+    "mkdocs",
+    "package",
+    "package-lock",
+    "pom",
+    "renovate",
+];
+
 /// Why a file must not be left out: its author most likely expects it to take effect.
 #[derive(Clone, Debug, Error, PartialEq, Eq)]
 pub enum LayoutError {
@@ -17,7 +34,10 @@ pub enum LayoutError {
     )]
     MisplacedNamespace,
     /// A config is at the top.
-    #[error("it looks like a config, but has no group; move it to GROUP/dataId, or remove it")]
+    #[error(
+        "it looks like a config, but has no group; move it to GROUP/dataId. If it is no config, \
+         keep the groups in a folder of their own"
+    )]
     NoGroup,
     /// A config has a hidden name.
     #[error("it looks like a config, but hidden files are not read; rename or remove it")]
@@ -46,6 +66,7 @@ pub fn check_left_out(path: &str) -> Result<(), LayoutError> {
 
     let mut folders = folders.split_terminator('/');
     match (folders.next(), folders.next()) {
+        (None, _) if is_project_file(name) => Ok(()),
         (None, _) if !is_hidden && has_config_extension(name) => Err(LayoutError::NoGroup),
         (Some(_), None) if is_hidden && has_config_extension(name) => Err(LayoutError::Hidden),
         (Some(outer), Some(inner)) if !is_hidden => {
@@ -55,19 +76,30 @@ pub fn check_left_out(path: &str) -> Result<(), LayoutError> {
     }
 }
 
-/// Whether a file belongs to a tool: it is in a hidden folder such as `.git`, has the attributes
-/// that macOS keeps beside a file, or is the lock of an editor.
-pub(super) fn is_of_tool(folders: &str, name: &str) -> bool {
+/// Whether a file belongs to a tool: it is in a hidden folder such as `.git`, was added by
+/// macOS or Windows, or is the lock of an editor.
+pub fn is_of_tool(folders: &str, name: &str) -> bool {
     let mut folders = folders.split('/');
     folders.any(|folder| folder.starts_with('.') || folder == "__MACOSX")
         || name.starts_with("._")
         || name.starts_with(".#")
+        || matches!(name, ".DS_Store" | "Thumbs.db" | "desktop.ini")
 }
 
-/// Also matches a missing dot, a plural, and the extension that Notepad adds.
-fn resembles_namespace_file(name: &str) -> bool {
+fn is_project_file(name: &str) -> bool {
+    name.rsplit_once('.')
+        .is_some_and(|(stem, _)| PROJECT_FILES.contains(&stem))
+}
+
+/// Also matches a missing dot, a plural, and an extension such as the one that Notepad adds.
+pub(super) fn resembles_namespace_file(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     let stem = name.trim_start_matches(['.', '_']).trim_end_matches(".txt");
+    // A visible `namespace.yaml` is a manifest of Kubernetes.
+    let stem = match stem.split_once('.') {
+        Some((stem, "yaml" | "yml")) if name.starts_with('.') => stem,
+        _ => stem,
+    };
     matches!(stem, "namespace" | "namespaces")
 }
 
