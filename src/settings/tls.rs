@@ -38,7 +38,7 @@ impl FromStr for TlsMode {
     type Err = TlsModeError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        match text {
+        match text.to_ascii_lowercase().as_str() {
             // YAML 1.1 turns an unquoted `off` into `false`. `true` could mean either other mode.
             "off" | "false" => Ok(Self::Off),
             "both" => Ok(Self::Both),

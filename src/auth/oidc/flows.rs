@@ -404,7 +404,7 @@ impl Authorizer {
             // Dex reads the secret only from the form, and checks it only after the person has
             // signed in. Providers that bind a client to HTTP Basic say so at once.
             let begun: Result<DeviceAuthorization, _> = match request(AuthType::RequestBody).await {
-                Err(RequestTokenError::ServerResponse(_)) if has_secret => {
+                Err(error) if has_secret && !matches!(error, RequestTokenError::Request(_)) => {
                     request(AuthType::BasicAuth).await
                 }
                 begun => begun,

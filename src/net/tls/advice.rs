@@ -1,6 +1,6 @@
 //! Says what to do about certificates that other TLS libraries accept, but rustls does not.
 
-use std::sync::Arc;
+use std::{fmt, sync::Arc};
 
 use thiserror::Error;
 use tokio_rustls::rustls::{
@@ -16,7 +16,7 @@ use tokio_rustls::rustls::{
 pub(super) const SUPPORTED_KEYS: &str =
     "RSA with 2048 to 4096 bits, ECDSA with P-256 or P-384, or Ed25519";
 
-#[derive(Debug, Error)]
+#[derive(Error)]
 enum UnusableCertificate {
     #[error(
         "the certificate is a CA's, as a plain `openssl req -x509` makes it, so no server or client \
@@ -36,6 +36,13 @@ enum UnusableCertificate {
     Algorithm,
 }
 
+/// rustls prints the cause of an invalid certificate in this form.
+impl fmt::Debug for UnusableCertificate {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, out)
+    }
+}
+
 /// Replaces an error that only names a rule by one that says what to do.
 pub(super) fn with_advice(error: rustls::Error) -> rustls::Error {
     let rustls::Error::InvalidCertificate(cause) = &error else {
@@ -53,7 +60,8 @@ pub(super) fn with_advice(error: rustls::Error) -> rustls::Error {
         }
         _ => return error,
     };
-    rustls::Error::Other(OtherError(Arc::new(advice)))
+    // The kind of the error decides which alert the other side gets.
+    CertificateError::Other(OtherError(Arc::new(advice))).into()
 }
 
 /// The standard verifier. It accepts the same certificates, and adds advice to its errors.

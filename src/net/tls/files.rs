@@ -201,7 +201,8 @@ pub fn roots_in(path: &Path, pem: &[u8]) -> Result<RootCertStore, TlsError> {
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     let path = path.to_owned();
     match input::read_small_file(&path) {
-        Ok(text) => Ok(text.into_bytes()),
+        // Files that were joined have further marks, each of which would hide a certificate.
+        Ok(text) => Ok(text.replace(input::BYTE_ORDER_MARK, "").into_bytes()),
         Err(cause) if cause.kind() == io::ErrorKind::InvalidData => {
             Err(TlsError::NotText { path, cause })
         }
