@@ -463,9 +463,14 @@ async fn a_misplaced_file_stops_an_apply_or_an_import() {
     );
     desk.run("config import checkout.zip", true, "imported 1 config")
         .await;
-    for name in ["repo/pom.xml", "repo/__MACOSX/g/._a", "repo/g/Thumbs.db"] {
+    for name in [
+        "tidy/g/b",
+        "tidy/pom.xml",
+        "tidy/__MACOSX/g/._a",
+        "tidy/g/Thumbs.db",
+    ] {
         desk.write(name, "x");
     }
-    desk.run("config apply repo", true, "").await;
+    desk.run("config apply tidy", true, "").await;
     assert_eq!(config(&desk.node, "Thumbs.db").await.0, 404);
 }
