@@ -296,9 +296,9 @@ fn describe_value(language: Language, value: Option<&Value>) -> String {
 pub struct AuditFilter {
     /// A part of the target.
     pub target: CompactString,
-    /// The user. `*` stands for any text.
+    /// The user. `*` stands for any text, and a pattern with it ignores case.
     pub user: CompactString,
-    /// The name of the operation. `*` stands for any text.
+    /// The name of the operation, or a pattern like that for the user.
     pub operation: CompactString,
     /// The id of the namespace.
     pub namespace: CompactString,
@@ -355,7 +355,12 @@ impl AuditFilter {
     /// Whether an entry has the user, the operation and the namespace that the filter asks for.
     pub fn matches_kind(&self, entry: &AuditEntry) -> bool {
         let has_name = |pattern: &str, name: &str| {
-            pattern.is_empty() || matches_pattern(&pattern.to_lowercase(), &name.to_lowercase())
+            // `Bob` and `bob` are two users, so only a search with `*` ignores case.
+            if pattern.contains('*') {
+                matches_pattern(&pattern.to_lowercase(), &name.to_lowercase())
+            } else {
+                pattern.is_empty() || pattern == name
+            }
         };
         has_name(&self.user, entry.user.as_deref().unwrap_or_default())
             && has_name(&self.operation, &entry.operation)

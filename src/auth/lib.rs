@@ -759,6 +759,23 @@ impl Authorizer {
         Ok(self.rules().keys().cloned().ok_or(TokenError::Invalid)?)
     }
 
+    /// A hash of secret `parts` that is the same on all nodes. It is keyed with the signing key, so
+    /// it does not help to guess them. A cluster lacks that key only if nobody has to log in.
+    pub fn keyed_digest<'a>(&self, parts: impl IntoIterator<Item = &'a str>) -> String {
+        let rules = self.rules();
+        let key = rules.keys().map_or(&[][..], |keys| &keys.current[..]);
+        let key = ring::hmac::Key::new(ring::hmac::HMAC_SHA256, key);
+        let mut hash = ring::hmac::Context::with_key(&key);
+        // No token begins like this, so a digest is never a part of a valid signature.
+        hash.update(b"\0digest");
+        for part in parts {
+            hash.update(&(part.len() as u64).to_le_bytes());
+            hash.update(part.as_bytes());
+        }
+        let first_bytes = hash.sign().as_ref().first_chunk().copied();
+        format!("{:016x}", first_bytes.map_or(0, u64::from_le_bytes))
+    }
+
     /// Hashes a new password, and returns the record of the user without storing it. Hashing waits
     /// for the turn of the sender `by`, and fails with `Busy` after a long wait. Also fails if the
     /// password is empty or too long.
@@ -792,6 +809,16 @@ impl Authorizer {
     /// `observe`. Equal ones are grouped, and the newest come first.
     pub fn rejections(&self) -> Vec<Rejection> {
         self.rejections.all()
+    }
+
+    /// The services of the registrations that this node has denied lately, the newest first. A
+    /// service is repeated for each of its clients.
+    pub fn denied_services(&self) -> Vec<roster_model::ServiceKey> {
+        if self.mode != AuthMode::On {
+            return Vec::new();
+        }
+        let all = self.rejections.all();
+        Vec::from_iter(all.iter().filter_map(Rejection::registered_service))
     }
 
     /// The registrations of applications for a service that this node has denied lately. Empty in

@@ -51,6 +51,27 @@ pub struct Rejection {
 }
 
 impl Rejection {
+    /// Whether an application tried to register an instance.
+    fn is_registration(&self) -> bool {
+        use OperationId::{BeatInstance, RegisterInstance, RegisterOrBeatInstance};
+
+        matches!(
+            self.operation,
+            RegisterInstance | RegisterOrBeatInstance | BeatInstance
+        ) && !self.is_interactive
+    }
+
+    /// The service for which an application tried to register an instance, if it did.
+    pub(super) fn registered_service(&self) -> Option<roster_model::ServiceKey> {
+        if !self.is_registration() {
+            return None;
+        }
+        let (namespace, rest) = self.target.split_once(':')?;
+        let prefix = roster_model::ResourceKind::Services.prefix();
+        let (group, name) = rest.split_once(format!(":{prefix}").as_str())?;
+        roster_model::ServiceKey::new(namespace, group, name).ok()
+    }
+
     /// One request, rejected at `now`.
     pub(super) fn new(
         now: Now,
@@ -219,17 +240,12 @@ impl Rejections {
 
     /// The remembered rejections of applications that tried to register an instance at `target`.
     pub(super) fn of_registrations(&self, target: &AccessTarget) -> Vec<Rejection> {
-        use OperationId::{BeatInstance, RegisterInstance, RegisterOrBeatInstance};
-
         let target = target.to_string();
         let table = self.0.lock();
-        let matching = table.recent.values().filter(|rejection| {
-            matches!(
-                rejection.operation,
-                RegisterInstance | RegisterOrBeatInstance | BeatInstance
-            ) && rejection.target == target
-                && !rejection.is_interactive
-        });
+        let matching = table
+            .recent
+            .values()
+            .filter(|rejection| rejection.is_registration() && rejection.target == target);
         matching.cloned().collect()
     }
 

@@ -150,6 +150,7 @@ pub(super) async fn run(args: CheckArgs) -> anyhow::Result<ExitCode> {
         checker,
         port: args.port,
         secret_recipients: Some(args.send_secrets_to.clone()).filter(|added| !added.is_empty()),
+        keep_secrets: false,
     };
     if !args.replace {
         keep_omitted_settings(&mut request, fetch_check(&args).await?)?;

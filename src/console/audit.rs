@@ -122,6 +122,15 @@ fn page_url(context: &PageContext, until: &str, listed: &str) -> String {
     )
 }
 
+/// The id of the namespace that the visitor has typed, in whichever case.
+fn filtered_namespace(context: &PageContext) -> &str {
+    let typed = context.param("onlyNamespace");
+    let ids = context.namespaces.iter().map(|entry| entry.id.as_str());
+    ids.filter(|id| id.eq_ignore_ascii_case(typed))
+        .min_by_key(|id| *id != typed)
+        .unwrap_or(typed)
+}
+
 /// `GET /console/audit?target=&user=&operation=&onlyNamespace=&within=&startAt=&endAt=&until=`: one
 /// page of the matching entries of the audit trail. The namespace of the other pages is no filter
 /// here, because it would hide the changes of users and members.
@@ -134,7 +143,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         target: context.param("target").into(),
         user: containing(context.param("user")),
         operation: containing(context.param("operation")),
-        namespace: context.param("onlyNamespace").into(),
+        namespace: filtered_namespace(context).into(),
         within_millis: QueryNumber::unparsed(within),
         start_at: QueryNumber::unparsed(start_at),
         end_at: QueryNumber::unparsed(if until.is_empty() { end_at } else { until }),

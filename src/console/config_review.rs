@@ -7,8 +7,9 @@
 use askama::Template;
 use compact_str::CompactString;
 use roster_schema::{
-    ConfigDocument, ConfigReference, ConfigVersion, ContentDiff, ErrorCode, MergeOutcome,
-    PlanAction, PlanRequest, PromoteRequest, RestoreConfigRequest, ValueKind, endpoints,
+    ConfigDocument, ConfigReference, ConfigVersion, ContentDiff, ErrorCode, FieldChange,
+    MergeOutcome, PlanAction, PlanRequest, PromoteRequest, RestoreConfigRequest, ValueKind,
+    endpoints,
 };
 
 use crate::{
@@ -41,6 +42,10 @@ struct ConcurrentChange {
     version: Option<ConfigVersion>,
     /// The changes since the version from which the draft began.
     diff: ContentDiff,
+    /// The attributes that have changed since then.
+    fields: Vec<FieldChange>,
+    /// Whether it concerns a gray release.
+    is_gray: bool,
 }
 
 #[derive(Template)]
@@ -79,10 +84,38 @@ async fn concurrent_change(
 ) -> Result<ConcurrentChange, PageError> {
     let current = read_document(context, config, &base.version.gray, CURRENT_REVISION).await?;
     let diff = context.compare(base.content, current.content).await?;
+    let version = Some(current.version).filter(|version| version.revision != 0);
     Ok(ConcurrentChange {
-        version: Some(current.version).filter(|version| version.revision != 0),
+        fields: version
+            .as_ref()
+            .map(|version| changed_attributes(&base.version, version))
+            .unwrap_or_default(),
+        version,
         diff,
+        is_gray: !base.version.gray.is_empty(),
     })
+}
+
+/// The attributes that differ between two versions.
+fn changed_attributes(old: &ConfigVersion, new: &ConfigVersion) -> Vec<FieldChange> {
+    let attributes = |version: &ConfigVersion| {
+        [
+            ("format", version.format.to_string()),
+            ("description", version.description.to_string()),
+            ("app", version.app.to_string()),
+            ("tags", version.tags.join(", ")),
+            ("grayIps", version.gray_ips.join(", ")),
+        ]
+    };
+    let pairs = attributes(old).into_iter().zip(attributes(new));
+    pairs
+        .filter(|(old, new)| old != new)
+        .map(|((name, old_value), (_, new_value))| FieldChange {
+            name: name.into(),
+            old_value,
+            new_value,
+        })
+        .collect()
 }
 
 /// `POST /console/config/review?namespace=&group=&dataId=&base=`, with a draft as the step of a

@@ -313,6 +313,8 @@ struct HistoryPage<'a> {
     /// it.
     maintenance: Vec<MaintenanceRow>,
     drainable_namespaces: Vec<CompactString>,
+    /// The reason of its maintenance, preferably in the namespace of the page.
+    drain_reason: CompactString,
 }
 
 /// `GET /console/history?namespace=&group=&service=&ip=&port=`: the history of a service, of an
@@ -358,6 +360,11 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
         history,
         events,
         clients: clients?,
+        drain_reason: maintenance
+            .iter()
+            .min_by_key(|row| row.host.namespace != context.namespace())
+            .map(|row| row.host.reason.clone())
+            .unwrap_or_default(),
         maintenance,
         drainable_namespaces,
     };

@@ -1,6 +1,9 @@
 //! The migration, linked sites, and Kubernetes.
 
+use std::collections::BTreeMap;
+
 use askama::Template;
+use compact_str::CompactString;
 use roster_bridge::blocker::{Blocker, OriginStep};
 use roster_model::Origin;
 use roster_ops::{
@@ -8,6 +11,7 @@ use roster_ops::{
     origins::{OriginState, OriginStatus},
 };
 use roster_schema::{OriginListParams, endpoints};
+use serde_json::json;
 
 use crate::{
     frame::{Frame, Section},
@@ -22,11 +26,45 @@ struct MigrationStage {
     is_done: bool,
 }
 
+/// A linked site, for the form that edits it.
+struct SiteForm {
+    name: CompactString,
+    /// Its current settings, named as in a plan.
+    settings: BTreeMap<String, String>,
+    has_ca: bool,
+}
+
+impl SiteForm {
+    /// `None` unless the origin of this name is a linked site.
+    fn read(context: &PageContext, name: &str) -> Option<Self> {
+        let ops = &context.console.ops;
+        let origin = ops.bridges.origin(name)?;
+        Some(Self {
+            name: name.into(),
+            has_ca: origin.link()?.remote.ca.is_some(),
+            settings: ops.seen_origin(&origin),
+        })
+    }
+
+    fn dialog_id(&self) -> String {
+        format!("edit-site-{}", self.name)
+    }
+
+    fn value(&self, setting: &str) -> &str {
+        self.settings.get(setting).map_or("", String::as_str)
+    }
+
+    fn seen(&self) -> String {
+        json!(self.settings).to_string()
+    }
+}
+
 #[derive(Template)]
 #[template(path = "origins.html")]
 struct OriginsPage<'a> {
     frame: Frame<'a>,
     all: Vec<OriginStatus>,
+    sites: Vec<SiteForm>,
 }
 
 impl OriginsPage<'_> {
@@ -36,6 +74,10 @@ impl OriginsPage<'_> {
             OriginState::Following => Badge::good(self.frame.t("following")),
             OriginState::Stale => Badge::bad(self.frame.t("stale")),
         }
+    }
+
+    fn site_form(&self, origin: &OriginStatus) -> Option<&SiteForm> {
+        self.sites.iter().find(|site| site.name == origin.name)
     }
 
     fn has_migration(&self) -> bool {
@@ -101,6 +143,11 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
 
     let page = OriginsPage {
         frame: context.frame(Section::Origins, context.t("origins")),
+        // Only admins get the list of origins.
+        sites: origins
+            .iter()
+            .filter_map(|origin| SiteForm::read(context, &origin.name))
+            .collect(),
         all: origins,
     };
     Ok(page.render()?)

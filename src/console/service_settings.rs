@@ -4,7 +4,8 @@
 use std::collections::BTreeSet;
 
 use askama::Template;
-use roster_model::{DEFAULT_CLUSTER, Secret, SitePolicy};
+use roster_model::{DEFAULT_CLUSTER, Secret, ServiceKey, SitePolicy};
+use roster_ops::plan::SEEN_SECRETS;
 use roster_schema::{
     ClusterHealthCheck, HealthCheckParams, HealthCheckType, InstancePage, InstancePageParams,
     ServiceName, endpoints,
@@ -35,6 +36,8 @@ struct SettingsPage<'a> {
     check: Option<ClusterHealthCheck>,
     /// The headers of that check, as its form has them: `NAME:VALUE`, with `|` between two.
     headers: String,
+    /// The digest of its secrets.
+    secrets: String,
     /// The site policy as the API takes it.
     policy: &'a str,
 }
@@ -59,8 +62,13 @@ fn recipients(check: &ClusterHealthCheck) -> String {
         .join(", ")
 }
 
-/// What the form for a health check shows, apart from what may be secret.
-fn seen_check(check: &ClusterHealthCheck) -> String {
+/// Whether a check has a MySQL password. Only a check with a secret has recipients.
+fn has_password(check: &ClusterHealthCheck) -> bool {
+    check.checker.kind == HealthCheckType::Mysql && check.secret_recipients.is_some()
+}
+
+/// What the form for a health check shows, with the digest of its `secrets` in their place.
+fn seen_check(check: &ClusterHealthCheck, secrets: &str) -> String {
     let ClusterHealthCheck { checker, port, .. } = check;
     let path = checker.path.as_deref().map(Secret::from);
     seen(&json!({
@@ -73,6 +81,7 @@ fn seen_check(check: &ClusterHealthCheck) -> String {
         "failureThreshold": checker.failure_threshold,
         "successThreshold": checker.success_threshold,
         "secretRecipients": recipients(check),
+        SEEN_SECRETS: secrets,
     }))
 }
 
@@ -97,11 +106,16 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
 
     // Only persistent instances have health checks.
     let mut check = None;
+    let mut secrets = None;
     if !listing.ephemeral {
         let cluster = match context.param("cluster") {
             "" => clusters.first().copied().unwrap_or(DEFAULT_CLUSTER),
             chosen => chosen,
         };
+        // This comes first, so that it is never newer than what the form shows.
+        secrets = ServiceKey::new(&service.namespace, &service.group, &service.name)
+            .ok()
+            .and_then(|key| context.console.ops.seen_check_secrets(&key, cluster));
         let params = HealthCheckParams {
             service: service.reference(),
             cluster: cluster.into(),
@@ -128,6 +142,7 @@ pub(super) async fn show(context: &PageContext) -> PageResult {
             .collect(),
         check,
         headers: headers.join("|"),
+        secrets: secrets.unwrap_or_default(),
         policy: &policy,
     };
     Ok(page.render()?)

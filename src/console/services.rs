@@ -24,8 +24,8 @@ use crate::{
 
 /// The most configs that a search shows.
 const CONFIGS: usize = 50;
-/// The most namespaces in which a search without results asks all nodes for denied registrations.
-const EXPLAINED_NAMESPACES: usize = 16;
+/// The most services with denied registrations that a search without results explains.
+const DENIED_SERVICES: usize = 3;
 
 /// Whether the searched namespaces have no service at all, as opposed to no match. Pages then
 /// explain how to register the first instance. False if the visitor may not see the totals.
@@ -190,7 +190,7 @@ struct ServicesPage<'a> {
 struct SearchHints {
     /// The same search in all namespaces, if that finds something.
     elsewhere: Option<String>,
-    /// The services of exactly that name whose registration is denied, each with the explanation.
+    /// The matching services whose registration is denied, each with the explanation.
     denied: Vec<(ServiceName, String)>,
 }
 
@@ -253,11 +253,7 @@ impl<'a> SearchForm<'a> {
     /// works without these hints, so errors are ignored.
     async fn find_hints(&self, context: &PageContext) -> SearchHints {
         let mut hints = SearchHints::default();
-        let mut namespaces = vec![self.namespace];
-        if self.namespace == "*" {
-            let ids = context.namespaces.iter().map(|entry| entry.id.as_str());
-            namespaces = ids.take(EXPLAINED_NAMESPACES).collect();
-        } else {
+        if self.namespace != "*" {
             let everywhere = Self {
                 namespace: "*",
                 ..*self
@@ -268,13 +264,41 @@ impl<'a> SearchForm<'a> {
             }
         }
 
-        let questions = namespaces
-            .into_iter()
-            .map(|namespace| explain_denial(context, namespace, self.words));
+        let denied = self.match_denied_services(context);
+        let questions = denied.iter().map(|key| explain_denial(context, key));
         hints
             .denied
             .extend(join_all(questions).await.into_iter().flatten());
         hints
+    }
+
+    /// The readable services that match the words, and whose registration this node has denied.
+    /// Other nodes can only be asked for a name, so without a match the words are taken as one.
+    fn match_denied_services(&self, context: &PageContext) -> Vec<ServiceKey> {
+        let words = self.words.to_lowercase();
+        let mut matches = Vec::new();
+        for key in context.console.ops.authorizer.denied_services() {
+            let text = format!("{}@@{}", key.group, key.name).to_lowercase();
+            if matches.len() < DENIED_SERVICES
+                && (self.namespace == "*" || key.namespace == self.namespace)
+                && words.split_whitespace().all(|word| text.contains(word))
+                && context.principal.may_read(&key)
+                && !matches.contains(&key)
+            {
+                matches.push(key);
+            }
+        }
+
+        if matches.is_empty() {
+            let namespace = match self.namespace {
+                "*" => context.home.as_str(),
+                one => one,
+            };
+            let named = ServiceKey::new(namespace, DEFAULT_GROUP, self.words).ok();
+            // The API would record a denied request.
+            matches.extend(named.filter(|key| context.principal.may_read(key)));
+        }
+        matches
     }
 
     async fn find_clients(
@@ -315,20 +339,9 @@ impl<'a> SearchForm<'a> {
     }
 }
 
-/// The explanation for a service of the default group that has no instance because its
-/// registration is denied.
-async fn explain_denial(
-    context: &PageContext,
-    namespace: &str,
-    name: &str,
-) -> Option<(ServiceName, String)> {
-    let key = ServiceKey::new(namespace, DEFAULT_GROUP, name).ok()?;
-    // The API would record a denied request.
-    if !context.principal.may_read(&key) {
-        return None;
-    }
-
-    let service = ServiceName::from(&key);
+/// The explanation for a service that has no instance because its registration is denied.
+async fn explain_denial(context: &PageContext, key: &ServiceKey) -> Option<(ServiceName, String)> {
+    let service = ServiceName::from(key);
     let params = ExplainParams {
         service: service.reference(),
         limit: 1.into(),

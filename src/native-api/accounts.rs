@@ -9,8 +9,8 @@ use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_auth::{AuthError, check_new_password};
 use roster_engine::acl::AccessTarget;
 use roster_model::{
-    ADMIN_ROLE, AccessOperation, Action, FIRST_ADMIN, Millis, Permission, Proposal, RoleMember,
-    User, check_account_name, limits,
+    ADMIN_ROLE, AccessOperation, Action, DEFAULT_NAMESPACE, FIRST_ADMIN, Millis, Permission,
+    Proposal, RoleMember, User, check_account_name, limits, matches_pattern,
 };
 use roster_ops::names::nearest;
 use roster_schema::{
@@ -417,7 +417,14 @@ pub(crate) async fn grant(
             .permissions()
             .filter(|old| old.role == permission.role && old.resource == permission.resource),
     );
-    if !keeps_access || replaced.is_empty() {
+    let has_access = rules.permissions().any(|old| {
+        let pattern = match old.resource.parts().0 {
+            "" => DEFAULT_NAMESPACE,
+            pattern => pattern,
+        };
+        old.role == permission.role && matches_pattern(pattern, &namespace)
+    });
+    if !keeps_access || !has_access {
         replaced.retain(|old| **old != permission);
         changes.push(AccessOperation::AddPermission(permission.clone()));
         changes.extend(

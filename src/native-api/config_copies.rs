@@ -2,7 +2,7 @@
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
-use roster_model::{ChangedBy, ConfigKey};
+use roster_model::{ChangedBy, ConfigKey, Language};
 use roster_ops::configs::{
     archive::{self, ArchiveError, ArchiveLimits, ConfigArchive},
     batch::{BatchSender, ConflictPolicy, ImportReport},
@@ -110,6 +110,7 @@ async fn unpack(
 
     // Unpacking takes too long for a worker of the runtime.
     let BatchSender { by, memory, .. } = sender.clone();
+    let language = context.language();
     let unpacking = context.api.work_on_configs(&context.principal, move || {
         let zip = BASE64_STANDARD
             .decode(request.content)
@@ -117,6 +118,7 @@ async fn unpack(
         archive::read(&zip, &namespace, &by, ArchiveLimits::UPLOAD, &memory).map_err(|error| {
             match error {
                 ArchiveError::Budget(error) => error.into(),
+                ArchiveError::File(name, why) => invalid_file(name, why, language),
                 error => bad_request(error),
             }
         })
@@ -171,4 +173,16 @@ pub(crate) async fn import(
             request_id: sender.writer.request_id(),
         })
     }))
+}
+
+/// The error for a file of a zip. If its name is at fault, the message describes the rule instead
+/// of naming a parameter of Nacos.
+fn invalid_file(name: String, mut why: String, language: Language) -> ApiError {
+    if let Some((group, id)) = name.split_once('/')
+        && let Err(error) = ConfigKey::new("", group, id)
+        && error.to_string() == why
+    {
+        why = ApiError::from(error).body(language).message;
+    }
+    bad_request(ArchiveError::File(name, why))
 }

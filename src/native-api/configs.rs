@@ -23,9 +23,9 @@ use roster_ops::{
 use roster_schema::{
     AppliedConfigList, AppliedConfigParams, CHANGED, ChangeResponse, CompareRequest,
     ConfigContentParams, ConfigDocument, ConfigList, ConfigListParams, ConfigListenerList,
-    ConfigParams, ConfigRemoval, ConfigVersionList, DraftComparison, ErrorCode, HistoricalVersion,
-    MergeOutcome, PromoteRequest, PublishRequest, PublishResponse, RemoveConfigParams,
-    RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
+    ConfigParams, ConfigRemoval, ConfigVersion, ConfigVersionList, DraftComparison, ErrorCode,
+    HistoricalVersion, MergeOutcome, PromoteRequest, PublishRequest, PublishResponse,
+    RemoveConfigParams, RestoreConfigRequest, RestoreConfigResponse, SyntaxError,
 };
 
 use crate::{
@@ -289,8 +289,16 @@ async fn merge_draft(
         let ours = published_attributes(api, key, &published, request)?;
         let merged = merge_attributes(&[&base.attributes], &ours, &current.attributes);
         attributes = Some(merged.attributes);
-        let replaces_their_clients =
-            edited != NO_GRAY && current.audience != base.audience && current.audience != audience;
+        let mut replaces_their_clients = false;
+        if edited != NO_GRAY && current.audience != base.audience {
+            if audience == base.audience {
+                // Only addresses can differ, because a tag is a part of the name of its release.
+                let theirs: &Config = &current;
+                request.gray_ips = Some(ConfigVersion::from(theirs).gray_ips);
+            } else {
+                replaces_their_clients = current.audience != audience;
+            }
+        }
 
         let draft = request.content.clone();
         let merging = api.work_on_configs(principal, move || {

@@ -6,8 +6,9 @@ use compact_str::CompactString;
 use roster_api::http::{ApiError, ApiResult, bad_request, context::Context};
 use roster_model::{
     ClusterMetadata, DEFAULT_CLUSTER, HealthChecker, MASK, MetadataOperation, ParamName,
-    ProbeTiming, Proposal, SecretRecipients, check_param,
+    ProbeTiming, Proposal, Secret, SecretRecipients, check_param,
 };
+use roster_ops::plan::Change;
 use roster_runtime::probe::parse_header;
 use roster_schema::{
     CHANGED, ChangeResponse, ClusterHealthCheck, ErrorCode, HealthCheckParams, HealthCheckRequest,
@@ -65,15 +66,36 @@ pub(crate) async fn show(
 }
 
 /// `POST /roster/v1/services/check`: replaces the health check of a cluster. What is left out gets
-/// its default.
+/// its default, unless `keepSecrets` keeps it.
 pub(crate) async fn change(
     context: &Context,
     request: HealthCheckRequest,
 ) -> ApiResult<Prepared<'_, ChangeResponse>> {
     let service = resolve::service(context, &request.service).await?;
     let cluster = cluster_name(request.cluster.as_deref().unwrap_or_default())?;
-    let (checker, timing) = parse_checker(&request.checker)?;
-    let secret_recipients = match &request.secret_recipients {
+    let (mut checker, timing) = parse_checker(&request.checker)?;
+    let is_admin = context.principal.is_admin();
+
+    // The only recipients that the request may name, if it keeps a secret of somebody else.
+    let mut fixed_recipients = None;
+    if request.keep_secrets {
+        context.api.group.catch_up().await?;
+        let Some((_, view)) = context.api.service(&service)? else {
+            return Err(ApiError::invalid(ErrorCode::SecretsNotKept));
+        };
+        let stored = view.settings(&cluster);
+        let keeps_secret = keep_omitted(&mut checker, &request.checker, &stored.checker)?;
+        if keeps_secret && !is_admin {
+            if redirects(&request, &stored) {
+                return Err(ApiError::invalid(ErrorCode::SecretsNotKept));
+            }
+            let current = view.secret_recipients(&cluster);
+            let entries = current.iter().flat_map(|current| current.entries());
+            fixed_recipients = Some(Vec::from_iter(entries.cloned()));
+        }
+    }
+
+    let mut secret_recipients = match &request.secret_recipients {
         Some(_) if !checker.has_secrets() => {
             return Err(bad_request(
                 "this check has no secrets, so it cannot have recipients for them",
@@ -82,6 +104,12 @@ pub(crate) async fn change(
         Some(entries) => Some(SecretRecipients::parse(entries).map_err(bad_request)?),
         None => None,
     };
+    if let Some(fixed) = fixed_recipients
+        && let Some(named) = secret_recipients.take()
+        && !named.entries().eq(&fixed)
+    {
+        return Err(ApiError::invalid(ErrorCode::SecretsNotKept));
+    }
     resolve::cluster(context, &service, &cluster)?;
 
     // Ephemeral instances are never probed, so the check would have no effect.
@@ -110,7 +138,115 @@ pub(crate) async fn change(
         cluster,
         metadata,
     });
-    Ok(Prepared::proposing(context, vec![proposal], CHANGED))
+    let mut change = Change::from(vec![proposal]);
+    if !is_admin {
+        change.blind_secrets = sent_secrets(&request.checker);
+    }
+    Ok(Prepared::proposing(context, change, CHANGED))
+}
+
+/// The secrets in a request, named as in a plan.
+fn sent_secrets(sent: &HealthCheckSettings) -> Vec<&'static str> {
+    let has_query = sent.path.as_ref().is_some_and(|path| path.contains('?'));
+    let has_headers = sent.headers.as_ref().is_some_and(|all| !all.is_empty());
+    let has_password = sent.password.as_ref().is_some_and(|text| !text.is_empty());
+    [
+        ("pathQuery", has_query),
+        ("headers", has_headers),
+        ("password", has_password),
+    ]
+    .into_iter()
+    .filter_map(|(name, is_sent)| is_sent.then_some(name))
+    .collect()
+}
+
+/// Gives `new` the `stored` texts that were not `sent`, and returns whether one of them is a
+/// secret. Fails if the types differ.
+fn keep_omitted(
+    new: &mut HealthChecker,
+    sent: &HealthCheckSettings,
+    stored: &HealthChecker,
+) -> ApiResult<bool> {
+    use HealthChecker::{Http, Mysql, Tcp};
+    match (new, stored) {
+        (
+            Http { path, headers, .. },
+            Http {
+                path: old_path,
+                headers: old_headers,
+                expected_response_code,
+            },
+        ) => {
+            let keep = |new: &mut Secret, old: &Secret, is_sent: bool| {
+                if is_sent {
+                    return Secret::default();
+                }
+                new.clone_from(old);
+                old.clone()
+            };
+            let kept = Http {
+                path: keep(path, old_path, sent.path.is_some()),
+                headers: keep(headers, old_headers, sent.headers.is_some()),
+                expected_response_code: *expected_response_code,
+            };
+            Ok(kept.has_secrets())
+        }
+        (
+            Mysql {
+                user,
+                password,
+                command,
+            },
+            Mysql {
+                user: old_user,
+                password: old_password,
+                command: old_command,
+            },
+        ) => {
+            *user = sent_or_stored(sent.user.as_ref(), old_user.as_ref());
+            *command = sent_or_stored(sent.query.as_ref(), old_command.as_ref());
+            let kept_password = password.take().or_else(|| old_password.clone());
+            *password = kept_password.filter(|password| !password.reveal().is_empty());
+            Ok(sent.password.is_none() && password.is_some())
+        }
+        (Tcp, Tcp) | (HealthChecker::None, HealthChecker::None) => Ok(false),
+        _ => Err(ApiError::invalid(ErrorCode::SecretsNotKept)),
+    }
+}
+
+/// The text that was `sent`, or else the `stored` one. `None` if that is empty.
+fn sent_or_stored(
+    sent: Option<&CompactString>,
+    stored: Option<&CompactString>,
+) -> Option<CompactString> {
+    sent.or(stored).filter(|text| !text.is_empty()).cloned()
+}
+
+/// Whether a request changes the port of a check or what it sends, either of which could disclose a
+/// kept secret. Even a header can, such as `Host`. Hidden values are not compared, because the
+/// answer would confirm a guess.
+fn redirects(request: &HealthCheckRequest, stored: &ClusterMetadata) -> bool {
+    let sent = &request.checker;
+    let sends_something_else = match &stored.checker {
+        HealthChecker::Http { path, headers, .. } => {
+            let is_other_path =
+                |new: &CompactString| new.contains('?') || new.as_str() != path.reveal();
+            let are_other_headers = |new: &BTreeMap<CompactString, CompactString>| {
+                !new.is_empty() || !headers.reveal().is_empty()
+            };
+            sent.path.as_ref().is_some_and(is_other_path)
+                || sent.headers.as_ref().is_some_and(are_other_headers)
+        }
+        HealthChecker::Mysql { user, command, .. } => {
+            let differs = |new: Option<&str>, old: Option<&str>| {
+                new.is_some_and(|new| new != old.unwrap_or_default())
+            };
+            differs(sent.user.as_deref(), user.as_deref())
+                || differs(sent.query.as_deref(), command.as_deref())
+        }
+        HealthChecker::Tcp | HealthChecker::None => false,
+    };
+    sends_something_else || request.port != (!stored.use_instance_port).then_some(stored.check_port)
 }
 
 /// A health check as the API shows it. Its query and the values of its headers are masked unless

@@ -268,7 +268,8 @@ pub struct GrantRequest {
     #[schemars(example = &"public")]
     pub namespace: CompactString,
     /// `r` to read, `w` to change, `rw` for both. It replaces what the role could do with the whole
-    /// namespace. Default: the role keeps that access, or gets `r` if it has none.
+    /// namespace. Default: the role keeps its permissions, or gets `r` if it has none in the
+    /// namespace.
     #[serde(default)]
     #[schemars(example = &"r")]
     pub action: CompactString,

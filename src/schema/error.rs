@@ -136,6 +136,9 @@ pub enum ErrorCode {
     ServiceNotFound,
     /// The `service` takes no persistent instances.
     ServiceIsEphemeral,
+    /// The secrets of a health check cannot be kept, because its type changes, or because a user
+    /// other than an admin changes where or how they are sent.
+    SecretsNotKept,
     /// The `service` takes no ephemeral instances.
     ServiceIsPersistent,
     /// The `service` has no instance with this `address`.

@@ -243,9 +243,17 @@ impl FieldChange {
         }
     }
 
+    /// Says that the attribute `name` loses its value, without showing it.
+    pub fn of_removed_secret(name: &str) -> Self {
+        Self {
+            new_value: "(removed)".into(),
+            ..Self::of_secret(name)
+        }
+    }
+
     /// Whether the values are hidden, so that nobody can have seen them.
     pub fn is_secret(&self) -> bool {
-        *self == Self::of_secret(&self.name)
+        *self == Self::of_secret(&self.name) || *self == Self::of_removed_secret(&self.name)
     }
 }
 

@@ -297,6 +297,11 @@ pub struct HealthCheckRequest {
     /// recipients, or all current instances if the check had no secrets.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub secret_recipients: Option<Vec<CompactString>>,
+    /// Whether `path`, `headers`, `user`, `password` and `query` keep their values if `checker`
+    /// leaves them out. An empty value removes them. The type must stay the same. While a secret is
+    /// kept, only admins can change the recipients, the port or the rest of the request.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub keep_secrets: bool,
 }
 
 /// The subscribers of a service on all nodes.

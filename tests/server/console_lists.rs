@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::{
     EmbeddedNode, HttpRequest, Node, Session,
-    auth::{call_signed, post_json},
+    auth::{call_signed, post_json, read, start_as_recorded, user},
     eventually, named,
 };
 
@@ -211,5 +211,30 @@ async fn the_history_offers_older_events() {
     let older = link(&newest, ">Show older events").expect("a link");
     let all = page(&node, &older).await;
     assert!(all.contains(first_event) && !all.contains("Show older events"));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_audit_page_ignores_case_but_an_exact_name_in_the_api_does_not() {
+    let (node, admin) = start_as_recorded("of-the-admin").await;
+    for name in ["bob", "Bob"] {
+        let token = user(&node, &admin, name, "public:*:*", "rw").await;
+        let config = json!({"dataId": format!("of-{name}.txt"), "content": "a"});
+        let target = "/roster/v1/configs/content";
+        assert_eq!(post_json(&node, target, &token, &config).await, 200);
+    }
+    for (pattern, has_both) in [("Bob", false), ("*BOB*", true)] {
+        let target = format!("/roster/v1/access/audit?user={pattern}");
+        let trail = read(&node, &target, &admin).await;
+        assert!(trail.contains("of-Bob.txt"), "{trail}");
+        assert_eq!(trail.contains("of-bob.txt"), has_both, "{trail}");
+    }
+    node.stop().await;
+
+    let node = EmbeddedNode::start().await;
+    let config = json!({"dataId": "audited.txt", "content": "a"});
+    post(&node, "configs/content", &config).await;
+    let shown = page(&node, "/console/audit?onlyNamespace=PUBLIC").await;
+    assert!(shown.contains("audited.txt"));
     node.stop().await;
 }

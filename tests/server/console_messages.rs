@@ -6,12 +6,14 @@
 
 use std::{fs, path::Path};
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use serde_json::json;
 
 use crate::support::{
     EmbeddedNode,
     auth::{ask, post_json},
     parsed,
+    zip::zipped,
 };
 
 /// The paths below `src/` whose texts only appear in a terminal, or are no messages.
@@ -227,5 +229,18 @@ async fn an_invalid_value_is_described_by_its_field_and_its_rule() {
         let (_, answer) = ask(&node, "POST", &target, "", Some(&body)).await;
         assert!(answer.contains(expected), "{body}: {answer}");
     }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn an_illegal_name_in_a_zip_is_described_by_its_rule() {
+    let node = EmbeddedNode::start().await;
+    let zip = BASE64_STANDARD.encode(zipped(&[("DEFAULT_GROUP/a b", "1")]));
+    let body = json!({"content": zip});
+    let (_, answer) = ask(&node, "POST", "/roster/v1/configs/import", "", Some(&body)).await;
+    for expected in ["DEFAULT_GROUP/a b", "the config name can contain only"] {
+        assert!(answer.contains(expected), "{answer}");
+    }
+    assert!(!answer.contains("Param '"), "{answer}");
     node.stop().await;
 }

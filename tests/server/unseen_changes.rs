@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 use crate::{
     plans::{plan, post, tied},
     support::{
-        EmbeddedNode, HttpRequest, Node,
-        auth::{read, start_as_recorded},
+        Certificates, EmbeddedNode, HttpRequest, Node,
+        auth::{read, start_as_recorded, user},
     },
 };
 
@@ -19,6 +19,7 @@ const MAINTENANCE: &str = "/roster/v1/hosts/maintenance";
 const GRANT: &str = "/roster/v1/access/grant";
 const ROTATIONS: &str = "/roster/v1/access/rotations";
 const SITES: &str = "/roster/v1/sites";
+const CHECK: &str = "/roster/v1/services/check";
 const HOUR: u64 = 3_600_000;
 
 /// The members of both objects.
@@ -203,8 +204,17 @@ async fn a_draft_of_a_gray_release_is_merged_with_the_changes_of_that_release() 
     assert_eq!(release["content"], "Ann\nBob\n");
     assert_eq!(release["description"], "gray");
 
-    let narrowed = publish(&node, with(&base, one)).await;
-    assert_eq!(narrowed["reason"], "merge-conflict");
+    let moved = publish(&node, with(&base, json!({"grayIps": ["127.0.0.3"]}))).await;
+    assert_eq!(moved["reason"], "merge-conflict");
+
+    // A draft that leaves the addresses as they were gets the current ones.
+    let base = json!({"baseRevision": release["revision"], "grayIps": release["grayIps"]});
+    let theirs = json!({"grayIps": ["127.0.0.1", "127.0.0.2", "127.0.0.3"]});
+    publish(&node, with(&theirs, json!({"content": "Ann\nBob\n"}))).await;
+    publish(&node, with(&base, json!({"content": "edited\n"}))).await;
+    let release = config(&node, "beta").await;
+    assert_eq!(release["content"], "edited\n");
+    assert_eq!(release["grayIps"], theirs["grayIps"]);
     node.stop().await;
 }
 
@@ -227,6 +237,17 @@ async fn a_grant_without_an_action_keeps_the_access_of_the_team() {
     change(&node, &admin, GRANT, writer).await;
     change(&node, &admin, GRANT, member("eve")).await;
     assert_eq!(actions().await, ["rw"]);
+
+    // A permission for a part of the namespace is not widened.
+    let part = json!({"role": "of-pay", "namespace": "public", "user": "ann"});
+    user(&node, &admin, "pay", "public:PAY:*", "rw").await;
+    change(&node, &admin, GRANT, part).await;
+    let accounts = read(&node, "/roster/v1/access/accounts", &admin).await;
+    let accounts: Value = serde_json::from_str(&accounts).expect("JSON");
+    let permissions = accounts["permissions"].as_array().expect("a list").iter();
+    let of_pay = permissions.filter(|one| one["role"] == "of-pay");
+    let resources = Vec::from_iter(of_pay.map(|one| one["resource"].clone()));
+    assert_eq!(resources, ["public:PAY:*"]);
     node.stop().await;
 }
 
@@ -317,5 +338,198 @@ async fn a_plan_warns_of_copies_with_invalid_syntax() {
         let planned = plan(&node, "", "/roster/v1/configs/clone", &[&clone]).await;
         assert_eq!(warnings(&planned), expected);
     }
+    node.stop().await;
+}
+
+fn check_of(checker: Value) -> Value {
+    with(
+        &json!({"service": "cart"}),
+        Value::from_iter([("checker", checker)]),
+    )
+}
+
+fn http_check(query: &str, token: &str) -> Value {
+    check_of(json!({"type": "http", "path": format!("/up?{query}"), "headers": {"Token": token}}))
+}
+
+fn mysql_check(password: &str) -> Value {
+    check_of(json!({"type": "mysql", "user": "probe", "password": password, "query": "SELECT 1"}))
+}
+
+fn keeping(checker: Value) -> Value {
+    with(&check_of(checker), json!({"keepSecrets": true}))
+}
+
+/// A node with a persistent [`instance`], and the tokens of an admin and of another writer.
+async fn start_with_team() -> (EmbeddedNode, String, String) {
+    let (node, admin) = start_as_recorded("of-the-admin").await;
+    let team = user(&node, &admin, "team", "public:*:*", "rw").await;
+    let persistent = with(&instance(), json!({"ephemeral": false}));
+    change(&node, &admin, INSTANCES, persistent).await;
+    (node, admin, team)
+}
+
+/// The changed fields in the plan of a health check, each as `name newValue`.
+async fn check_changes(node: &Node, token: &str, input: &Value) -> Vec<String> {
+    let planned = plan(node, token, CHECK, &[input]).await;
+    let step = &planned["steps"][0];
+    assert!(step["rejection"].is_null(), "{planned}");
+    let fields = step["changes"][0]["fields"]
+        .as_array()
+        .into_iter()
+        .flatten();
+    let describe = |field: &Value| format!("{} {}", field["name"], field["newValue"]);
+    Vec::from_iter(fields.map(|field| describe(field).replace('"', "")))
+}
+
+#[tokio::test]
+async fn a_plan_is_outdated_after_a_change_of_a_secret() {
+    let (node, admin, _) = start_with_team().await;
+    let new_ca = || {
+        let certificates = Certificates::create(&["localhost"]);
+        std::fs::read_to_string(certificates.path("ca.pem")).expect("a CA")
+    };
+    let link = |password: &str, ca: &str| {
+        let urls = ["http://127.0.0.1:1"];
+        let site = json!({"site": "west", "urls": urls, "force": true});
+        with(&site, json!({"user": "u", "password": password, "ca": ca}))
+    };
+    for (path, [first, mine, theirs]) in [
+        (CHECK, ["a", "b", "c"].map(|token| http_check("q", token))),
+        (CHECK, ["a", "b", "c"].map(|query| http_check(query, "t"))),
+        (CHECK, ["a", "b", "c"].map(mysql_check)),
+        (SITES, ["a", "b", "c"].map(|password| link(password, ""))),
+        (
+            SITES,
+            [new_ca(), new_ca(), new_ca()].map(|ca| link("p", &ca)),
+        ),
+    ] {
+        change(&node, &admin, path, first).await;
+        let planned = plan(&node, &admin, path, &[&mine]).await;
+        change(&node, &admin, path, theirs).await;
+        let answer = post(&node, &admin, &tied(path, &planned), &mine).await;
+        assert_eq!(answer["reason"], "plan-outdated", "{mine}");
+
+        let planned = plan(&node, &admin, path, &[&mine]).await;
+        change(&node, &admin, &tied(path, &planned), mine).await;
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_plan_does_not_confirm_a_guess_of_a_secret() {
+    let (node, admin, team) = start_with_team().await;
+    change(&node, &admin, CHECK, http_check("q", "right")).await;
+
+    // The second step begins with the guess as the secret.
+    let later = http_check("other", "other");
+    let right = plan(&node, &team, CHECK, &[&http_check("q", "right"), &later]).await;
+    let wrong = plan(&node, &team, CHECK, &[&http_check("q", "wrong"), &later]).await;
+    assert_eq!(right["steps"], wrong["steps"]);
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn a_check_keeps_the_secrets_that_a_request_omits() {
+    let (node, admin, team) = start_with_team().await;
+    for (kind, check, removal, removed) in [
+        (
+            "http",
+            http_check("q", "t"),
+            json!({"headers": {}}),
+            "headers (removed)",
+        ),
+        (
+            "mysql",
+            mysql_check("p"),
+            json!({"password": ""}),
+            "password (removed)",
+        ),
+    ] {
+        change(&node, &admin, CHECK, check.clone()).await;
+        let slower = json!({"type": kind, "intervalMillis": 9_000});
+        change(&node, &team, CHECK, keeping(slower.clone())).await;
+        assert_eq!(
+            check_changes(&node, &admin, &check).await,
+            ["intervalMillis "]
+        );
+
+        // Without the option, a request replaces the whole check.
+        for input in [keeping(with(&slower, removal)), check_of(slower)] {
+            let changes = check_changes(&node, &admin, &input).await;
+            assert!(changes.iter().any(|one| one == removed), "{changes:?}");
+        }
+    }
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn only_an_admin_can_redirect_a_kept_secret() {
+    let (node, admin, team) = start_with_team().await;
+    let with_header = check_of(json!({"type": "http", "path": "/", "headers": {"Token": "t"}}));
+    let http = |more| keeping(with(&json!({"type": "http"}), more));
+    let mysql = |more| keeping(with(&json!({"type": "mysql"}), more));
+    let recipients = |entry: &str| with(&http(json!({})), json!({"secretRecipients": [entry]}));
+    for (stored, redirected) in [
+        (&with_header, http(json!({"path": "/echo"}))),
+        (&with_header, with(&http(json!({})), json!({"port": 2}))),
+        (&with_header, recipients("127.0.0.0/8")),
+        (
+            &http_check("q", "t"),
+            http(json!({"headers": {"Host": "other"}})),
+        ),
+        (&mysql_check("p"), mysql(json!({"query": "SELECT 2"}))),
+        (&mysql_check("p"), mysql(json!({"user": "other"}))),
+    ] {
+        change(&node, &admin, CHECK, stored.clone()).await;
+        let answer = post(&node, &team, CHECK, &redirected).await;
+        assert_eq!(answer["reason"], "secrets-not-kept", "{redirected}");
+        change(&node, &admin, CHECK, redirected).await;
+    }
+
+    let answer = post(&node, &team, CHECK, &http(json!({}))).await;
+    assert_eq!(answer["reason"], "secrets-not-kept", "another type");
+    change(&node, &admin, CHECK, with_header).await;
+    // These are the current recipients by now.
+    change(&node, &team, CHECK, recipients("127.0.0.0/8")).await;
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_form_for_a_drain_starts_from_the_reason_of_the_maintenance() {
+    let node = start_with_instances().await;
+    let host = json!({"ip": "127.0.0.9", "reason": "new kernel", "graceMillis": 0});
+    change(&node, "", MAINTENANCE, host).await;
+    let page = node.ok("GET", "/console/history?ip=127.0.0.9").await;
+    assert!(page.contains(r#"name="reason" value="new kernel""#));
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn the_review_of_a_draft_says_what_the_colleague_has_done() {
+    let node = EmbeddedNode::start().await;
+    let review = async |base: &Value, more: Value| {
+        let draft =
+            json!({"dataId": "a", "content": "1\n2\n", "baseRevision": base, "overwrite": true});
+        let step = json!({"method": "POST", "path": CONTENT, "input": with(&draft, more)});
+        let target = format!("/console/config/review?dataId=a&base={base}");
+        let request = HttpRequest::new("POST", &target).json(&json!({"steps": [step]}));
+        request.to(&node).await.text()
+    };
+
+    publish(&node, json!({"description": "first"})).await;
+    let base = config(&node, "").await["revision"].take();
+    publish(&node, json!({"description": "Bob"})).await;
+    let dialog = review(&base, json!({"description": "Ann"})).await;
+    assert!(dialog.contains("description: first → Bob"), "{dialog}");
+    assert!(!dialog.contains("the same content"), "{dialog}");
+
+    let gray = json!({"grayIps": ["127.0.0.1"], "content": "gray"});
+    publish(&node, gray.clone()).await;
+    let base = config(&node, "beta").await["revision"].take();
+    node.ok("DELETE", &format!("{CONTENT}?dataId=a&gray=beta"))
+        .await;
+    let dialog = review(&base, gray).await;
+    assert!(dialog.contains("stopped or promoted"), "{dialog}");
     node.stop().await;
 }

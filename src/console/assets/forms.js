@@ -16,6 +16,7 @@
 //
 // A field with data-literal is a number or a boolean, and with data-nullable it is null when it is empty. A field with data-list
 // is an array, typed with commas. One with data-pairs is an object, typed as `a:1|b:2`. A field `a.b` is the member `b` of the object `a`.
+// A field with data-if-changed is only sent if it was edited. Of two fields with one name, the later one counts.
 
 const texts = document.body.dataset;
 const toast = document.querySelector("#toast");
@@ -53,7 +54,7 @@ async function valueOf(field, isComplete) {
   if (ifChanged !== undefined && !isComplete && !isChanged(field)) return undefined;
   if (literal !== undefined) return field.value === "true" || (field.value !== "false" && Number(field.value));
   if (list !== undefined) return field.value.split(/[,，]/).map((entry) => entry.trim()).filter(Boolean);
-  if (pairs !== undefined) return Object.fromEntries(field.value.split("|").map((pair) => pair.split(/:(.*)/, 2).map((part) => part.trim())));
+  if (pairs !== undefined) return Object.fromEntries(field.value.split("|").filter(Boolean).map((pair) => pair.split(/:(.*)/, 2).map((part) => part.trim())));
   // Browsers turn all line breaks into LF, which would change each line of a config with CRLF.
   if (field.closest("[data-crlf]")) return field.value.replaceAll("\n", "\r\n");
   // Pasted text often comes with a space. Passwords and contents are sent as they are.
@@ -72,7 +73,7 @@ async function parameters(form, isComplete = false) {
   const metadata = form.querySelector("[data-metadata]");
   if (metadata) {
     // An input drops line breaks, so an entry that the visitor has not touched is taken from the attribute.
-    const text = (input) => (input.value === input.defaultValue.replace(/[\r\n]/g, "") ? input.defaultValue : input.value);
+    const text = (input) => (input.value === input.defaultValue.replace(/[\r\n]/g, "") ? input.defaultValue : input.value.trim());
     const pairs = [...metadata.querySelectorAll(".pair")].map((pair) => [...pair.querySelectorAll("input")].map(text));
     all.metadata = Object.fromEntries(pairs.filter(([key, value]) => key || value));
   }

@@ -44,6 +44,7 @@ site-not-found = no site { $site } is linked
 similar-name = { $name } would be new here, and resembles a name that exists
 service-not-found = there is no service { $service }
 service-is-ephemeral = { $service } is an ephemeral service, so it cannot have persistent instances
+secrets-not-kept = the stored secrets are only kept for the same type of check, and only an admin can keep them for other recipients, another port or another request; enter all secrets again, or remove them
 service-is-persistent = { $service } is a persistent service, so it cannot have ephemeral instances
 instance-not-found = there is no instance { $address } of { $service }
 instance-elsewhere = there is no instance { $address } of { $service }, but another service has it

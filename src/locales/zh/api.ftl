@@ -44,6 +44,7 @@ site-not-found = 没有连接名为 { $site } 的站点。
 similar-name = { $name } 在此处是新名称，且与已有名称相近。
 service-not-found = 服务 { $service } 不存在。
 service-is-ephemeral = { $service } 是临时服务，不能注册持久实例。
+secrets-not-kept = 只有检查类型不变时才能保留已保存的机密信息；更改接收方、端口或请求内容时，只有管理员可以保留。请重新输入所有机密信息，或将其删除。
 service-is-persistent = { $service } 是持久服务，不能注册临时实例。
 instance-not-found = 服务 { $service } 没有实例 { $address }。
 instance-elsewhere = 服务 { $service } 没有实例 { $address }，但另一个服务有此实例。

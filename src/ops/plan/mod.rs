@@ -4,19 +4,22 @@
 //! or only planned. A [`Planner`] applies such changes to a copy of the node's data, and compares
 //! each value (`subject.rs`) before and after. `impact.rs` then asks all nodes who is affected.
 //! `access.rs` has both parts for users, roles and permissions, and `origin.rs` describes origins.
+//! `secrets.rs` notices changes of what a plan does not show.
 
 mod access;
 mod impact;
 mod origin;
+mod secrets;
 mod subject;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     slice,
+    sync::Arc,
 };
 
 use compact_str::CompactString;
-use roster_auth::Principal;
+use roster_auth::{Authorizer, Principal};
 use roster_cluster::raft::GroupError;
 use roster_engine::{
     acl::{AccessTarget, OperationId, Protected},
@@ -31,9 +34,10 @@ use roster_schema::{
     PlannedChange, RemoveConfigParams, RestoreConfigRequest, StepPlan, ValueKind, endpoints,
 };
 
+pub use self::secrets::SEEN_SECRETS;
 use self::{
     impact::{AvailableInstances, ContentChange, ContentChanges},
-    subject::Subject,
+    subject::{Snapshot, Subject},
 };
 use crate::{
     Ops,
@@ -78,6 +82,9 @@ pub struct Change {
     pub undo: Option<PlanStep>,
     /// The attributes as the sender last saw them. See [`PlanStep::seen`].
     pub seen: Option<BTreeMap<String, String>>,
+    /// The secrets that the request sets, and that its sender may not read. A plan shows them as
+    /// changed even if they are the same, because it would otherwise confirm a guess.
+    pub blind_secrets: Vec<&'static str>,
 }
 
 impl From<Vec<Proposal>> for Change {
@@ -115,6 +122,9 @@ pub(crate) fn kind_and_name(key: CommittedKey) -> Option<(ValueKind, String)> {
 /// Builds a plan step by step. Its methods may take too long for a worker of the runtime.
 pub struct Planner {
     principal: Principal,
+    authorizer: Arc<Authorizer>,
+    /// The digests of the secrets that were stored before the first step, by their subjects.
+    stored_secrets: BTreeMap<String, String>,
     run: DryRun,
     steps: Vec<StepPlan>,
     /// The services that the steps concern, as they were at first.
@@ -152,6 +162,7 @@ struct OpenStep {
     is_copy: bool,
     is_namespace_confirmed: bool,
     seen: Option<BTreeMap<String, String>>,
+    blind_secrets: Vec<&'static str>,
     /// The names of [`Change::unreverted`].
     unreverted: BTreeSet<String>,
     /// The configs that it changes, each with the index of its change.
@@ -164,6 +175,8 @@ impl Ops {
         self.unfiltered_views()?;
         Ok(Box::new(Planner {
             principal: principal.clone(),
+            authorizer: self.authorizer.clone(),
+            stored_secrets: BTreeMap::new(),
             run: self.connections.runtime().dry_run(self.group.state()?),
             steps: Vec::new(),
             services: BTreeMap::new(),
@@ -206,6 +219,7 @@ impl Planner {
             is_copy: change.is_copy,
             is_namespace_confirmed: change.is_namespace_confirmed,
             seen: change.seen,
+            blind_secrets: change.blind_secrets,
             ..OpenStep::default()
         };
         step.plan.changed_meanwhile = step.seen.is_some().then_some(false);
@@ -351,7 +365,10 @@ impl Planner {
         };
 
         for (subject, before) in subjects.into_iter().zip(snapshots) {
-            let after = subject.read(&self.run);
+            let mut after = subject.read(&self.run);
+            if let Some(after) = &mut after {
+                after.blind_secrets.clone_from(&step.blind_secrets);
+            }
             let action = match (&before, &after) {
                 _ if before == after => PlanAction::Keep,
                 (None, _) => PlanAction::Create,
@@ -370,14 +387,20 @@ impl Planner {
             before.hash(&mut step.fingerprint);
             before.hash_stored_password(&mut step.fingerprint);
             after.hash(&mut step.fingerprint);
-            // The snapshots hash neither secrets nor times, but a request must not replace others.
+            let secrets = self.digest_of_stored_secrets(&subject, &before);
+            if !secrets.is_empty() {
+                step.fingerprint.text(&secrets);
+            }
+            // The snapshots hash no times, but a request must not replace others.
             for field in fields.iter().filter(|field| !field.old_value.is_empty()) {
                 step.fingerprint.text(&field.name);
                 step.fingerprint.text(&field.old_value);
             }
 
             if let Some(seen) = &step.seen
-                && fields.iter().any(|field| replaces_unseen(field, seen))
+                && fields
+                    .iter()
+                    .any(|field| replaces_unseen(field, seen, &secrets))
             {
                 step.plan.changed_meanwhile = Some(true);
                 self.findings.changed_meanwhile.push(name.clone());
@@ -427,6 +450,21 @@ impl Planner {
             }
             step.plan.changes.push(change);
         }
+    }
+
+    /// The digest of the secrets that a subject really has. It never covers those of an earlier
+    /// step, because the sender could then compare the digest of a guess with the real one.
+    fn digest_of_stored_secrets(&mut self, subject: &Subject, before: &Snapshot) -> String {
+        if !matches!(
+            subject,
+            Subject::Stored(CommittedKey::Cluster(..) | CommittedKey::Origin(_), _)
+        ) {
+            return String::new();
+        }
+        self.stored_secrets
+            .entry(secrets::identity(subject))
+            .or_insert_with(|| secrets::digest(&self.authorizer, subject, &before.secrets))
+            .clone()
     }
 
     /// Adds what only the change of a config has: its author, its undo and its diff.
@@ -508,10 +546,14 @@ pub fn new_values(changes: &[PlannedChange]) -> BTreeMap<String, String> {
         .collect()
 }
 
-/// Whether the old value of a field is another one than the sender has `seen`.
-fn replaces_unseen(field: &FieldChange, seen: &BTreeMap<String, String>) -> bool {
+/// Whether the old value of a field is another one than the sender has `seen`. `secrets` is the
+/// digest of the stored secrets.
+fn replaces_unseen(field: &FieldChange, seen: &BTreeMap<String, String>, secrets: &str) -> bool {
+    if field.is_secret() {
+        return seen.get(SEEN_SECRETS).is_some_and(|seen| seen != secrets);
+    }
     // The list of overrides only repeats the names of other fields.
-    if field.is_secret() || field.name == "overrides" {
+    if field.name == "overrides" {
         return false;
     }
     field.old_value != seen.get(&field.name).map_or("", String::as_str)

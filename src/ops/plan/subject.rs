@@ -10,13 +10,14 @@ use roster_auth::shown_values::{ShownValues, flatten};
 use roster_engine::{configs::Configs, description::Description, node::DryRun, registry::address};
 use roster_model::{
     ClientId, CommittedKey, CommittedValue, Config, ConfigKey, ConfigOperation, Fingerprint,
-    HealthChecker, HostPort, Millis, Proposal, Secret, ServiceKey,
+    HealthChecker, HostPort, Millis, Proposal, ServiceKey,
 };
 use roster_schema::{FieldChange, ValueKind};
 
 use super::{
     access::{self, Passwords},
     origin,
+    secrets::Secrets,
 };
 
 /// An end that moves by less is the same one, computed with the clock of another node.
@@ -40,8 +41,11 @@ pub(super) struct Snapshot {
     /// It depends on the time of the request, so it is compared, but neither shown nor hashed.
     maintenance_end: Option<Millis>,
     pub(super) config: Option<Config>,
-    /// Attributes that may have a password. They are compared, but neither shown nor hashed.
-    secrets: BTreeMap<&'static str, Secret>,
+    /// Attributes that may have a password. They are compared, but not shown, and only hashed with
+    /// a key.
+    pub(super) secrets: Secrets,
+    /// The secrets that count as changed whatever they are. See [`super::Change::blind_secrets`].
+    pub(super) blind_secrets: Vec<&'static str>,
     passwords: Option<Passwords>,
     /// It is not hashed either, because a random key differs between a plan and its request.
     token_key: Option<Box<[u8]>>,
@@ -157,7 +161,7 @@ impl Subject {
 }
 
 /// The parts of a health check that a plan does not show.
-fn secrets_of(checker: HealthChecker) -> BTreeMap<&'static str, Secret> {
+pub(super) fn secrets_of(checker: HealthChecker) -> Secrets {
     match checker {
         HealthChecker::Http { path, headers, .. } => {
             let (_, query) = path.reveal().split_once('?').unwrap_or_default();
@@ -244,8 +248,15 @@ impl Snapshot {
             changes.extend(before.changed_fields(after));
         }
         for (name, secret) in &self.secrets {
-            if newer.secrets.get(name).is_some_and(|new| new != secret) {
-                changes.push(FieldChange::of_secret(name));
+            let new = newer.secrets.get(name);
+            match new.filter(|new| !new.reveal().is_empty()) {
+                Some(new) if new != secret || newer.blind_secrets.contains(name) => {
+                    changes.push(FieldChange::of_secret(name));
+                }
+                None if !secret.reveal().is_empty() => {
+                    changes.push(FieldChange::of_removed_secret(name));
+                }
+                _ => {}
             }
         }
         if self.token_key.is_some() && self.token_key != newer.token_key {

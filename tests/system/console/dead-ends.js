@@ -1,9 +1,11 @@
 // Every job can be finished: lists page, searches find, and errors say what to change.
 
 import { readFileSync } from "node:fs";
+import { request } from "node:http";
+import { rootCertificates } from "node:tls";
 import { NacosClient } from "./client.js";
 import { PASSWORD } from "./node.js";
-import { fillDialog, must, press } from "./steps.js";
+import { confirmPreview, fillDialog, logInAs, must, press } from "./steps.js";
 
 /** A flag, an environment variable, or a parameter of Nacos or of the API. */
 const JARGON = /--[a-z]|ROSTER_|Param '|\b[a-z]+[A-Z][a-z]+|[a-z]_[a-z]/;
@@ -73,6 +75,18 @@ async function findMissingService(session) {
   must(await client.register("cart", "127.0.0.2", 80).then(() => false, () => true), "a reader can register");
   await session.open("services", { query: "cart" });
   await page.getByText("A registration of cart from").waitFor();
+
+  const register = new URLSearchParams({ serviceName: "Refund-Service", groupName: "PAY", ip: "127.0.0.2", port: 80, accessToken: JSON.parse(login).accessToken });
+  const denied = await new Promise((resolve) => request(`${node.url}/nacos/v1/ns/instance?${register}`, { method: "POST" }, resolve).end());
+  must(denied.resume().statusCode === 403, "a reader can register over HTTP");
+  await session.open("services", { query: "pay REFUND", namespace: "*" });
+  await page.getByText(/A registration of .*Refund-Service.* from/).waitFor();
+
+  await node.ask("POST", "/roster/v1/access/grant", { role: "developers", namespace: "dev", action: "r", user: "dora", password: PASSWORD });
+  await page.context().clearCookies();
+  await logInAs(page, node, "dora", PASSWORD);
+  await session.open("services", { query: "refund", namespace: "*" });
+  must((await page.getByText("Refund-Service").count()) === 0, "a user of another namespace sees the denial");
 }
 
 async function readErrors(session) {
@@ -139,6 +153,86 @@ async function addSecretRecipient(session) {
   must((await save()) === "127.0.0.9:1", "the colleague's recipients are gone");
 }
 
+async function editCheckWithSecrets(session) {
+  const { page, node } = session;
+  const region = page.getByRole("region", { name: "Health check" });
+  const setCheck = (checker) => node.ask("POST", "/roster/v1/services/check", { service: "ledger", checker });
+  const http = (token) => setCheck({ type: "http", path: `/up?key=${token}`, headers: { "X-Token": token } });
+  const stored = () => node.get("/services/check", { service: "ledger" });
+  const edit = async (label, value) => {
+    await session.open("service/settings", { service: "ledger" });
+    await region.getByLabel(label, { exact: true }).fill(value);
+  };
+  const save = async (...previews) => {
+    await region.getByRole("button", { name: "Save" }).click();
+    for (const text of previews) await confirmPreview(page, text);
+    await region.getByRole("status").getByText("Done").waitFor();
+  };
+  await node.register("ledger", "127.0.0.2", 1, { ephemeral: false });
+
+  await http("first");
+  await edit("Interval (ms)", "7000");
+  await http("bob");
+  await save();
+  const { checker } = await stored();
+  must(checker.headers["X-Token"] === "bob" && checker.path === "/up?key=bob" && checker.intervalMillis === 7000, JSON.stringify(checker));
+
+  await edit("Headers", "X-Token:ann");
+  await http("eve");
+  await save("Someone else has changed");
+  await edit("Headers", "");
+  await save("headers: (current) → (removed)");
+
+  await node.ask("POST", "/roster/v1/access/grant", { role: "writers", namespace: "public", action: "rw", user: "walt", password: PASSWORD });
+  await page.context().clearCookies();
+  await logInAs(page, node, "walt", PASSWORD);
+  await http("hidden");
+  await edit("Interval (ms)", "8000");
+  await save();
+  must((await stored()).checker.headers["X-Token"] === "hidden", "the header is gone");
+
+  await setCheck({ type: "mysql", user: "probe", password: "hidden" });
+  await edit("Interval (ms)", "9000");
+  await save();
+  must((await stored()).secretRecipients, "the password is gone");
+  await page.reload();
+  await page.getByLabel("Remove the password").check();
+  await session.picture("mysql-check");
+  await save("password: (current) → (removed)");
+  must(!(await stored()).secretRecipients, "the password stays");
+}
+
+async function editSite(session) {
+  const { page, node } = session;
+  const site = { site: "north", urls: ["http://127.0.0.1:1"], user: "reader", password: "hidden", ca: rootCertificates[0], priority: 7, force: true };
+  await node.ask("POST", "/roster/v1/sites", site);
+  await session.open("origins");
+  await press(page, "Edit north");
+  for (const [label, value] of [["Remote user", "reader"], ["Priority", "7"], ["Server addresses", site.urls[0]]]) {
+    must((await session.dialog.getByLabel(label).inputValue()) === value, `the form does not show ${value}`);
+  }
+  await session.dialog.getByLabel("Remove the user and the password").check();
+  await session.dialog.getByLabel("Remove the CA certificate").check();
+  await session.picture("edit-site");
+  await press(page, "Save");
+  await page.locator("#confirm[open]").getByText("ca: (current) → (removed)").waitFor();
+  await confirmPreview(page, "password: (current) → (removed)", "Cancel");
+}
+
+async function trimMetadata(session) {
+  const { page, node } = session;
+  await node.register("padded", "127.0.0.2", 1);
+  await session.open("service/change", { service: "padded", action: "metadata", instance: "127.0.0.2:1/DEFAULT" });
+  await press(page, "Add an entry");
+  await page.getByPlaceholder("Key").last().fill(" zone ");
+  await page.getByPlaceholder("Value").last().fill(" b ");
+  await page.locator(".plan").getByText("metadata.zone").first().waitFor();
+  await press(page, "Apply");
+  await session.results("Done", 1);
+  const { instances: [{ metadata }] } = await session.get("/instances", { service: "padded" });
+  must(metadata.zone === "b", JSON.stringify(metadata));
+}
+
 export const DEAD_END_TASKS = {
   "pages through the audit trail": pageThroughAuditTrail,
   "searches users": searchUsers,
@@ -147,4 +241,7 @@ export const DEAD_END_TASKS = {
   "learns that a service is in another namespace, or is denied": findMissingService,
   "gets errors that name a field and its rule": readErrors,
   "sees and changes who gets the secrets of a health check": addSecretRecipient,
+  "edits a health check, which keeps the secrets that she has not touched": editCheckWithSecrets,
+  "edits a linked site, and can remove its login and its CA": editSite,
+  "enters metadata with spaces around it": trimMetadata,
 };

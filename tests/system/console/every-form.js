@@ -7,11 +7,36 @@ import { logInAs, must, openPage, press, step } from "./steps.js";
 
 // `run` copies this file into `.cache/`.
 const TEMPLATES = new URL("../../../../src/console/templates/", import.meta.url);
-/** The endpoints in templates that have no case, each with the reason. */
+/** The cases for the forms of each template. A case is for one form, and its name begins with the endpoint. */
+const CASES_OF = {
+  "account.html": ["SET_PASSWORD of oneself"],
+  "changes.html": ["DEREGISTER_INSTANCE", "DRAIN_INSTANCE", "OVERRIDE_INSTANCE"],
+  "cluster.html": ["DEMOTE_NODE", "JOIN_CLUSTER", "PROMOTE_NODE", "REMOVE_NODE", "TRANSFER_LEADERSHIP"],
+  "config.html": ["REMOVE_CONFIG of a gray release"],
+  "configs_clone.html": ["CLONE_CONFIGS"],
+  "configs_remove.html": ["REMOVE_CONFIG"],
+  "events.html": ["DRAIN_INSTANCE as an undo", "OVERRIDE_INSTANCE as an undo"],
+  "history.html": ["DRAIN_HOST"],
+  "import.html": ["IMPORT_CONFIGS"],
+  "maintenance.html": ["ENABLE_HOST"],
+  "namespaces.html": ["CREATE_NAMESPACE", "DELETE_NAMESPACE", "UPDATE_NAMESPACE"],
+  "origins.html": ["ABORT_MIGRATION", "FINISH_MIGRATION", "LINK_SITE", "LINK_SITE as an edit", "START_MIGRATION", "SWITCH_CONFIGS", "SWITCH_CONFIGS back", "UNLINK_SITE"],
+  "register.html": ["REGISTER_INSTANCE"],
+  "revert.html": ["REVERT_CONFIGS"],
+  "review.html": ["PROMOTE_GRAY_RELEASE", "PUBLISH_CONFIG", "RESTORE_CONFIG"],
+  "service_settings.html": ["PROTECT_SERVICE", "SET_HEALTH_CHECK", "SET_SITE_POLICY"],
+  "users.html": [
+    "ADD_PERMISSION", "ADD_ROLE", "CREATE_FIRST_ADMIN", "CREATE_USER", "DELETE_USER", "EXTEND_ROTATION", "FINISH_ROTATION", "GRANT_NAMESPACE",
+    "REMOVE_PERMISSION", "REMOVE_ROLE", "RESTORE_IDENTITY", "REVOKE_IDENTITY", "SET_PASSWORD",
+  ],
+};
+/** The uses of endpoints in templates that have no case, each with the reason. */
 const WITHOUT_CASE = {
-  COMPARE_CONFIG: "only reads",
-  DOWNLOAD_BACKUP: "only reads",
-  WATCH_SERVICES: "only reads",
+  "cluster.html DOWNLOAD_BACKUP": "only reads",
+  "config.html COMPARE_CONFIG": "only reads",
+  "config.html PUBLISH_CONFIG": "only opens review.html",
+  "configs.html IMPORT_CONFIGS": "only opens import.html",
+  "frame.html WATCH_SERVICES": "only reads",
 };
 /** The templates that may have forms without a plan. */
 const WITHOUT_PLAN = ["cluster.html", "parts.html", "users.html"];
@@ -23,10 +48,10 @@ const DAY = 86_400_000;
 const ISSUER = "http://127.0.0.1:1";
 
 /**
- * The cases, by endpoint. After `arrange`, Ann opens `page` and presses the button `opens`. She enters the `fields` by their names, and
+ * The cases, by name. After `arrange`, Ann opens `page` and presses the button `opens`. She enters the `fields` by their names, and
  * presses `previews`, or waits until the preview on the page `shows` her input. Then Bob makes the change `meanwhile`, and Ann presses
- * `sends`. That must change nothing, unless both changes `addUp`. A form without a plan may send its request, but must leave the
- * `state` as Bob has left it. A case may be `on` another node.
+ * `sends`. That must change nothing, unless both changes `addUp`, and his `remains`. A form without a plan may send its request,
+ * but must leave the `state` as Bob has left it. A case may be `on` another node, or be tried `as` another user.
  */
 function cases(node, source, withoutUsers, members) {
   const post = (path, body) => node.ask("POST", `/roster/v1${path}`, body);
@@ -54,6 +79,9 @@ function cases(node, source, withoutUsers, members) {
     meanwhile,
     sends: (page) => page.getByRole("region", { name: region, exact: true }).getByRole("button", { name: "Save" }).click(),
   });
+
+  const drain = (name) => post("/instances/drain", { service: name, ip: "127.0.0.2", port: 1, graceMillis: 0 });
+  const undo = (name, change, meanwhile) => ({ arrange: () => service(name).then(change), page: `history?service=${name}`, meanwhile, sends: "Undo" });
 
   const revoke = (subject) => post("/access/revocations", { identity: `${ISSUER}#${subject}`, force: true });
   const restore = (subject) => remove("/access/revocations", { identity: `${ISSUER}#${subject}` });
@@ -108,6 +136,13 @@ function cases(node, source, withoutUsers, members) {
       meanwhile: () => publish("remove", "Bob"),
       sends: "Remove",
     },
+    "REMOVE_CONFIG of a gray release": {
+      arrange: () => publish("stop", "1").then(() => publish("stop", "2", { grayTag: "x" })),
+      page: "config?dataId=stop",
+      previews: "Stop",
+      meanwhile: () => publish("stop", "Bob", { grayTag: "x" }),
+      sends: "Confirm",
+    },
     CLONE_CONFIGS: {
       arrange: () => publish("original", "1"),
       page: async () => `configs/change?action=clone&ids=${await configId("original")}`,
@@ -154,6 +189,12 @@ function cases(node, source, withoutUsers, members) {
       page: instancePage("draining", "drain"),
       meanwhile: () => override("draining", { enabled: false }),
       sends: "Apply",
+    },
+    "OVERRIDE_INSTANCE as an undo": undo("heavy", () => override("heavy", { weight: 5 }), () => override("heavy", { weight: 0 })),
+    "DRAIN_INSTANCE as an undo": {
+      ...undo("drained", () => drain("drained"), () => override("drained", { enabled: false })),
+      addUp: true,
+      remains: async () => (await node.get("/services/instances", { service: "drained" })).instances.some(({ enabled }) => enabled === false),
     },
     DRAIN_HOST: {
       page: "history?ip=127.0.0.4",
@@ -215,6 +256,14 @@ function cases(node, source, withoutUsers, members) {
       fields: { password: "chosen by Ann" },
       previews: "Save",
       meanwhile: () => post("/access/password", { user: "forgetful", password: "chosen by Bob" }),
+      sends: "Confirm",
+    },
+    "SET_PASSWORD of oneself": {
+      as: "careful",
+      page: "account",
+      fields: { oldPassword: PASSWORD, password: "chosen by Ann" },
+      previews: "Set password",
+      meanwhile: () => rotate("careful", 1),
       sends: "Confirm",
     },
     EXTEND_ROTATION: {
@@ -307,8 +356,21 @@ function cases(node, source, withoutUsers, members) {
 
     LINK_SITE: { page: "origins", opens: "Link a site", fields: { site: "west", ...remote }, meanwhile: () => link("west", 2), sends: "Link" },
     UNLINK_SITE: { arrange: () => link("west", 2), page: "origins", previews: "Unlink", meanwhile: () => link("west", 3), sends: "Confirm" },
+    "LINK_SITE as an edit": {
+      arrange: () => post("/sites", { site: "east", ...remote, urls: [source.url], priority: 2 }),
+      page: "origins",
+      opens: "Edit east",
+      fields: { priority: "4" },
+      sendsDefaults: true,
+      meanwhile: () => post("/sites", { site: "east", urls: ["http://127.0.0.1:1"], user: "", priority: 3, force: true }),
+      sends: "Save",
+    },
     START_MIGRATION: { page: "origins", opens: "Migrate from Nacos", fields: { ...remote, readOnly: true }, meanwhile: migrate, sends: "Start" },
     SWITCH_CONFIGS: migrationStep("Change configurations in Roster"),
+    "SWITCH_CONFIGS back": {
+      ...migrationStep("Change configurations in Nacos again"),
+      arrange: () => migrate().then(() => post("/migration/switch-config", { force: true })),
+    },
     FINISH_MIGRATION: migrationStep("Finish the migration"),
     ABORT_MIGRATION: migrationStep("Go back to Nacos"),
   };
@@ -395,14 +457,22 @@ async function tryForm(page, node, form) {
   const outcome = form.addUp ? "#toast:text-matches('^Done')" : form.previews ? `${ERROR}, #confirm[open] .lines` : `${ERROR}, #confirm[open]`;
   await page.locator(outcome).first().waitFor();
   must(form.addUp || !changes.some((response) => response.ok()), "the colleague's change was overwritten");
+  must(!form.remains || (await form.remains()), "the colleague's change is gone");
   must(changes.every((response) => response.url().includes("expectedPlan=")), "a request is not tied to its plan");
 }
 
 function checkCoverage(names) {
   const templates = readdirSync(TEMPLATES).map((name) => [name, readFileSync(new URL(name, TEMPLATES), "utf8")]);
-  const used = new Set(templates.flatMap(([, text]) => text.match(/(?<=endpoints::)\w+/g) ?? []));
-  const [found, known] = [used, [...names, ...Object.keys(WITHOUT_CASE)]].map((all) => [...all].sort().join());
-  must(found === known, `the templates use ${found}, but the cases are for ${known}`);
+  const same = (first, second, what) => {
+    const unmatched = [...second];
+    const missing = first.filter((entry) => !(unmatched.includes(entry) && unmatched.splice(unmatched.indexOf(entry), 1)));
+    must(missing.length + unmatched.length === 0, `${what} without a case: [${missing}]; cases that are left over: [${unmatched}]`);
+  };
+  // A form names its endpoint once, apart from the method.
+  const used = templates.flatMap(([name, text]) => (text.match(/(?<=endpoints::)\w+\b(?!\.method)/g) ?? []).map((endpoint) => `${name} ${endpoint}`));
+  const covered = Object.entries(CASES_OF).flatMap(([name, all]) => all.map((one) => `${name} ${one.split(" ")[0]}`));
+  same(used, [...covered, ...Object.keys(WITHOUT_CASE)], "forms");
+  same(Object.values(CASES_OF).flat(), names, "names in CASES_OF");
 
   const unplanned = templates.filter(([, text]) => /data-without-plan|has_plan = false/.test(text)).map(([name]) => name);
   must(unplanned.sort().join() === WITHOUT_PLAN.join(), `these templates have forms without a plan: ${unplanned}`);
@@ -420,7 +490,11 @@ async function tryCases(browser, node, all) {
       sessions.set(target, await page.context().storageState());
       await page.context().close();
     }
-    const page = await openPage(browser, { storageState: sessions.get(target) });
+    const page = await openPage(browser, { storageState: form.as ? undefined : sessions.get(target) });
+    if (form.as) {
+      await target.ask("POST", "/roster/v1/access/users", { user: form.as, password: PASSWORD });
+      await logInAs(page, target, form.as, PASSWORD);
+    }
     await step(`${name} overwrites nothing unseen`, () => tryForm(page, target, form));
     await page.context().close();
   }
