@@ -189,7 +189,8 @@ mod tests {
                 .expect("on")
                 .requires_certificate
         );
-        assert!("Both".parse::<TlsMode>().is_err());
+        assert!(matches!("False".parse(), Ok(TlsMode::Off)));
+        assert!("true".parse::<TlsMode>().is_err());
     }
 
     #[test]
