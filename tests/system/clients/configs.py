@@ -16,9 +16,9 @@ def md5(content):
     return hashlib.md5(content.encode()).hexdigest()
 
 
-def read_md5(client, data_id):
+def read_md5(client, data_id, within=HEARD):
     """Lets the client query a config, and returns the MD5 of what it got."""
     client.tell(f"read {data_id}")
-    digest = client.answer("TEXT", HEARD)
+    digest = client.answer("TEXT", within)
     client.expect("OK read", HEARD)
     return digest

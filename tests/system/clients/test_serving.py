@@ -172,6 +172,8 @@ def test_an_optional_config_does_not_fail_at_a_lone_node(stage, sdk):
 
     reader = stage.launch(sdk, lone.address, "configs")
     reader.expect("READY", START)
+    # Java connects with its first read. The second one shows that no SDK retries for long.
+    assert read_md5(reader, "first.txt", within=START) == ABSENT
     assert read_md5(reader, "optional.txt") == ABSENT
 
 
