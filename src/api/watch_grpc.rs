@@ -6,7 +6,7 @@ use compact_str::CompactString;
 use futures_util::{Stream, stream};
 use roster_auth::Principal;
 use roster_engine::registry::{RevisionError, WatchScope};
-use roster_model::{Address, Metadata, ServiceKey, ServiceMetadata};
+use roster_model::{Address, Instance, Metadata, ServiceKey, ServiceMetadata};
 use roster_net::grpc::service_watch_server;
 use roster_ops::watch::{
     ServiceUpdate, WatchError, WatchMessage, WatchStart, WatchedInstance, Watches,
@@ -118,16 +118,27 @@ fn address(ip: &str, port: u16, cluster: &str) -> proto::Address {
 
 /// Converts an instance and its probe status to protobuf.
 fn instance(watched: &WatchedInstance) -> proto::Instance {
-    let instance = &watched.instance;
+    // The watch has no ids. Any other field needs a place in `proto/watch.proto`, or linked sites
+    // lose it.
+    let Instance {
+        ip,
+        port,
+        cluster,
+        weight,
+        healthy,
+        enabled,
+        metadata,
+        id: _,
+    } = &watched.instance;
     let status = watched.status.as_ref();
     proto::Instance {
-        address: Some(address(&instance.ip, instance.port, &instance.cluster)),
-        weight: instance.weight,
-        healthy: instance.healthy,
+        address: Some(address(ip, *port, cluster)),
+        weight: *weight,
+        healthy: *healthy,
         suspected: watched.suspected,
-        enabled: instance.enabled,
+        enabled: *enabled,
         ephemeral: watched.ephemeral,
-        metadata: labels(&instance.metadata),
+        metadata: labels(metadata),
         health_message: status
             .map(|status| status.reason.to_string())
             .unwrap_or_default(),

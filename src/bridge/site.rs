@@ -9,7 +9,8 @@ use roster_engine::{
     registry::{WatchScope, address},
 };
 use roster_model::{
-    Address, Instance, Millis, ParamName, ServiceKey, SiteLink, Tick, check_param, limits,
+    Address, Instance, InstanceId, Millis, ParamName, ServiceKey, SiteLink, Tick, check_param,
+    limits,
 };
 use roster_net::grpc::service_watch_client::ServiceWatchClient;
 use roster_wire::proto::{watch as proto, watch::watch_event::Event};
@@ -391,6 +392,6 @@ fn decode_instance(instance: &proto::Instance) -> Option<Instance> {
         healthy: instance.healthy || instance.suspected,
         enabled: instance.enabled,
         metadata,
-        ..Instance::default()
+        id: InstanceId::Derived,
     })
 }

@@ -5,6 +5,9 @@
 //! what a change does to the node. `engine/state_machine/storage.rs` counts and limits its bytes.
 //! The log, the disk and snapshots need no change.
 
+// A new kind that a match here overlooked would not be charged to its namespace.
+#![deny(clippy::wildcard_enum_match_arm)]
+
 use bytes::Bytes;
 use compact_str::CompactString;
 use serde::{Deserialize, Serialize};
@@ -171,16 +174,33 @@ impl CommittedChange {
     /// The service that the change belongs to, if any.
     pub fn service(&self) -> Option<&ServiceKey> {
         match self {
-            CommittedChange::Put(
-                CommittedValue::Service { service, .. }
-                | CommittedValue::Cluster { service, .. }
-                | CommittedValue::Override { service, .. }
-                | CommittedValue::Drained { service, .. }
-                | CommittedValue::Instance { service, .. },
-            ) => Some(service),
-            CommittedChange::Put(_) => None,
-            CommittedChange::Gone(key) => key.service(),
-            CommittedChange::Requested(_, change) => change.service(),
+            Self::Put(value) => value.owner().service(),
+            Self::Gone(key) => key.service(),
+            Self::Requested(_, change) => change.service(),
+        }
+    }
+}
+
+/// What a value belongs to.
+enum Owner<'a> {
+    Service(&'a ServiceKey),
+    Namespace(&'a str),
+    Cluster,
+}
+
+impl<'a> Owner<'a> {
+    fn service(self) -> Option<&'a ServiceKey> {
+        match self {
+            Self::Service(service) => Some(service),
+            Self::Namespace(_) | Self::Cluster => None,
+        }
+    }
+
+    fn namespace(self) -> Option<&'a str> {
+        match self {
+            Self::Service(service) => Some(&service.namespace),
+            Self::Namespace(id) => Some(id),
+            Self::Cluster => None,
         }
     }
 }
@@ -188,46 +208,60 @@ impl CommittedChange {
 impl CommittedKey {
     /// The service that it belongs to, if any.
     pub fn service(&self) -> Option<&ServiceKey> {
-        match self {
-            CommittedKey::Service(service)
-            | CommittedKey::Cluster(service, _)
-            | CommittedKey::Override(service, _)
-            | CommittedKey::Drained(service, _)
-            | CommittedKey::Instance(service, ..) => Some(service),
-            _ => None,
-        }
+        self.owner().service()
     }
 
     /// The namespace that it belongs to, if any.
     pub fn namespace(&self) -> Option<&str> {
+        self.owner().namespace()
+    }
+
+    fn owner(&self) -> Owner<'_> {
         match self {
-            CommittedKey::Namespace(id) | CommittedKey::SealedHistory(id) => Some(id),
-            CommittedKey::Config(config, _)
-            | CommittedKey::FormerConfig(config, _)
-            | CommittedKey::AppliedConfig(config) => Some(&config.namespace),
-            CommittedKey::Maintenance(host) => Some(&host.namespace),
-            CommittedKey::Copied(key) => key.namespace(),
-            key => Some(&key.service()?.namespace),
+            Self::Service(service)
+            | Self::Cluster(service, _)
+            | Self::Override(service, _)
+            | Self::Drained(service, _)
+            | Self::Instance(service, ..) => Owner::Service(service),
+            Self::Namespace(id) | Self::SealedHistory(id) => Owner::Namespace(id),
+            Self::Config(config, _)
+            | Self::FormerConfig(config, _)
+            | Self::AppliedConfig(config) => Owner::Namespace(&config.namespace),
+            Self::Maintenance(host) => Owner::Namespace(&host.namespace),
+            Self::Copied(key) => key.namespace().map_or(Owner::Cluster, Owner::Namespace),
+            Self::Switch(..)
+            | Self::User(..)
+            | Self::RoleMember(..)
+            | Self::Permission(..)
+            | Self::TokenKeys
+            | Self::ClusterVersion
+            | Self::Origin(..)
+            | Self::LastBackup
+            | Self::AuditRecord(..)
+            | Self::AuditHorizon
+            | Self::ExternalLogouts(..)
+            | Self::EvictedMembers
+            | Self::Revocation(..)
+            | Self::OrphanedPermission(..)
+            | Self::HistoryHorizon => Owner::Cluster,
         }
     }
 }
 
 impl CommittedValue {
-    /// Whether it is charged to the reserve for repairs instead of its namespace.
+    /// Whether it is charged to the reserve for repairs instead of its namespace. Only an override
+    /// and a config have that choice.
     pub fn is_in_reserve(&self) -> bool {
-        match self {
-            Self::Override { value, .. } => value.in_reserve,
-            Self::Config(config) => config.in_reserve,
-            _ => false,
-        }
+        matches!(self, Self::Override { value, .. } if value.in_reserve)
+            || matches!(self, Self::Config(config) if config.in_reserve)
     }
 
-    /// Changes that for an override or a config. Other kinds have no such choice.
+    /// Changes that for an override or a config.
     pub fn set_in_reserve(&mut self, in_reserve: bool) {
-        match self {
-            Self::Override { value, .. } => value.in_reserve = in_reserve,
-            Self::Config(config) => config.in_reserve = in_reserve,
-            _ => {}
+        if let Self::Override { value, .. } = self {
+            value.in_reserve = in_reserve;
+        } else if let Self::Config(config) = self {
+            config.in_reserve = in_reserve;
         }
     }
 
@@ -289,24 +323,50 @@ impl CommittedValue {
     /// maintenance, which a restore must not begin again. Also for what was last applied: a restore
     /// is an update, which the next apply must not undo.
     pub fn namespace(&self) -> Option<&str> {
+        let is_drain = matches!(self, Self::Drained { .. });
+        self.owner().namespace().filter(|_| !is_drain)
+    }
+
+    /// Like the owner of its key, except for what [`Self::namespace`] leaves out.
+    fn owner(&self) -> Owner<'_> {
         match self {
-            CommittedValue::Service { service, .. }
-            | CommittedValue::Cluster { service, .. }
-            | CommittedValue::Override { service, .. }
-            | CommittedValue::Instance { service, .. } => Some(&service.namespace),
-            CommittedValue::Namespace(namespace) => Some(&namespace.id),
-            CommittedValue::Config(config) => Some(&config.key.namespace),
-            _ => None,
+            Self::Service { service, .. }
+            | Self::Cluster { service, .. }
+            | Self::Override { service, .. }
+            | Self::Drained { service, .. }
+            | Self::Instance { service, .. } => Owner::Service(service),
+            Self::Namespace(namespace) => Owner::Namespace(&namespace.id),
+            Self::Config(config) => Owner::Namespace(&config.key.namespace),
+            Self::Switch(..)
+            | Self::User(..)
+            | Self::RoleMember(..)
+            | Self::Permission(..)
+            | Self::TokenKeys(..)
+            | Self::FormerConfig(..)
+            | Self::AppliedConfig(..)
+            | Self::ClusterVersion(..)
+            | Self::Origin(..)
+            | Self::Copied(..)
+            | Self::LastBackup(..)
+            | Self::AuditRecord(..)
+            | Self::AuditHorizon(..)
+            | Self::ExternalLogouts(..)
+            | Self::EvictedMembers(..)
+            | Self::Revocation(..)
+            | Self::Maintenance(..)
+            | Self::SealedHistory(..)
+            | Self::OrphanedPermission(..)
+            | Self::HistoryHorizon(..) => Owner::Cluster,
         }
     }
 
     /// Makes the content of a config point into `encoded`, the encoding of this value, so that it
     /// is in memory only once. Other values are returned unchanged.
     pub fn sharing(mut self, encoded: &Bytes) -> Self {
-        match &mut self {
-            CommittedValue::Config(config) => config.content.share(encoded),
-            CommittedValue::FormerConfig(former) => former.config.content.share(encoded),
-            _ => {}
+        if let Self::Config(config) = &mut self {
+            config.content.share(encoded);
+        } else if let Self::FormerConfig(former) = &mut self {
+            former.config.content.share(encoded);
         }
         self
     }

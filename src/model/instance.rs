@@ -246,12 +246,21 @@ impl Instance {
 
     /// The approximate memory of the instance in bytes, including its texts and metadata.
     pub fn bytes(&self) -> usize {
-        let id = if let InstanceId::Given(id) = &self.id {
-            id.len()
-        } else {
-            0
+        let Self {
+            ip,
+            cluster,
+            metadata,
+            id,
+            port: _,
+            weight: _,
+            healthy: _,
+            enabled: _,
+        } = self;
+        let id = match id {
+            InstanceId::Given(id) => id.len(),
+            InstanceId::Derived => 0,
         };
-        size_of::<Self>() + self.ip.len() + self.cluster.len() + id + self.metadata.kept_bytes()
+        size_of::<Self>() + ip.len() + cluster.len() + id + metadata.kept_bytes()
     }
 
     /// IP, port and cluster, which identify an instance within its service. If two instances share

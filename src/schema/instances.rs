@@ -47,15 +47,26 @@ pub struct ServiceInstance {
 impl ServiceInstance {
     /// Describes an instance, without the reasons for its health.
     pub fn new(instance: &Instance, ephemeral: bool) -> Self {
+        // The native API has no ids.
+        let Instance {
+            ip,
+            port,
+            cluster,
+            weight,
+            healthy,
+            enabled,
+            metadata,
+            id: _,
+        } = instance;
         Self {
-            ip: instance.ip.clone(),
-            port: instance.port,
-            cluster: instance.cluster.clone(),
-            weight: instance.weight,
-            healthy: instance.healthy,
-            enabled: instance.enabled,
+            ip: ip.clone(),
+            port: *port,
+            cluster: cluster.clone(),
+            weight: *weight,
+            healthy: *healthy,
+            enabled: *enabled,
             ephemeral,
-            metadata: instance.metadata.to_map(),
+            metadata: metadata.to_map(),
             ..Self::default()
         }
     }

@@ -96,9 +96,10 @@ impl BeatInstanceForm {
             port,
             cluster,
             weight,
+            healthy: true,
+            enabled: true,
             metadata: self.metadata,
             id,
-            ..Instance::default()
         };
 
         instance.check_legal().map_err(|fault| fault.to_string())?;

@@ -158,11 +158,21 @@ pub(super) fn instance_charge(instance: &Instance, key_bytes: usize) -> usize {
 
 /// The bytes of the texts of an instance that are not in its key.
 fn text_bytes(instance: &Instance) -> usize {
-    let id = match &instance.id {
+    let Instance {
+        cluster,
+        metadata,
+        id,
+        ip: _,
+        port: _,
+        weight: _,
+        healthy: _,
+        enabled: _,
+    } = instance;
+    let id = match id {
         InstanceId::Given(id) => id.len() + escape_bytes(id),
         InstanceId::Derived => 0,
     };
-    listed_bytes(&instance.metadata) + instance.cluster.len() + id
+    listed_bytes(metadata) + cluster.len() + id
 }
 
 /// The bytes of metadata that lists of instances show. A list is built before it is counted, so it

@@ -366,9 +366,10 @@ impl<'a> NacosCall<'a> {
             port,
             cluster: self.cluster()?.into(),
             weight: self.weight()?,
+            healthy: true,
             enabled: self.flag("enabled", enabled)?,
             metadata: self.metadata()?,
-            ..Instance::default()
+            id: InstanceId::Derived,
         };
         instance.check_legal()?;
         Ok(instance)
