@@ -90,7 +90,8 @@ impl Authorizer {
         let name = user.name.clone();
 
         let agent = "roster user reset-admin";
-        let writer = Writer::new(&self.node(), OperationId::SetPassword, agent, json!({}));
+        let operation = OperationId::SetPassword;
+        let writer = Writer::new(&self.group, &self.node(), operation, agent, json!({}));
 
         self.group.catch_up().await?;
         let rules = self.rules();

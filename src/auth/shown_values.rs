@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use compact_str::CompactString;
+use roster_cluster::raft::Consensus;
 use roster_engine::{
     configs::Configs,
     registry::{ServiceView, Views, address},
@@ -15,10 +16,9 @@ use roster_model::{
     Address, Audience, CommittedKey, CommittedValue, HealthChecker, OWN_PROBE, Secret, Selector,
     ServiceKey,
 };
+use roster_runtime::Runtime;
 use roster_wire::JsonSize;
 use serde_json::{Value, json};
-
-use crate::Authorizer;
 
 /// The data of a node, or of a dry run.
 pub struct ShownValues<'a> {
@@ -174,10 +174,14 @@ pub fn flatten(object: &Value) -> BTreeMap<String, String> {
 }
 
 /// The current value of a key for an audit entry. `None` also if it cannot be read now.
-pub(crate) fn audited_value(authorizer: &Authorizer, key: &CommittedKey) -> Option<Value> {
-    let reader = authorizer.runtime.reader();
+pub(crate) fn audited_value(
+    runtime: &Runtime,
+    log: &dyn Consensus,
+    key: &CommittedKey,
+) -> Option<Value> {
+    let reader = runtime.reader();
     let values = ShownValues {
-        state: &authorizer.group.state().ok()?,
+        state: &log.state().ok()?,
         configs: &reader.committed_configs().ok()?,
         views: reader.views(),
     };

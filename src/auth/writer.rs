@@ -75,6 +75,7 @@ pub struct Writer(Arc<WriteRequest>);
 
 struct WriteRequest {
     id: u64,
+    log: Arc<dyn Consensus>,
     principal: Principal,
     operation: OperationId,
     agent: CompactString,
@@ -95,9 +96,11 @@ struct RequestAudit {
 }
 
 impl Writer {
-    /// Begins a request of `principal`. The audit trail shows `agent` as the client software, and
-    /// `params`, a JSON object, without its members `pwd`, `password` and `headers`.
+    /// Begins a request of `principal`, whose changes go to `log`. The audit trail shows `agent` as
+    /// the client software, and `params`, a JSON object, without its members `pwd`, `password` and
+    /// `headers`.
     pub fn new(
+        log: &Arc<dyn Consensus>,
         principal: &Principal,
         operation: OperationId,
         agent: &str,
@@ -107,6 +110,7 @@ impl Writer {
         let ids = &principal.authorizer.scheduler.next_request_id;
         Self(Arc::new(WriteRequest {
             id: ids.fetch_add(1, Relaxed),
+            log: log.clone(),
             principal: principal.clone(),
             operation,
             agent: agent.chars().take(limits::CLIENT_WORDS).collect(),
@@ -141,10 +145,10 @@ impl Writer {
     /// Commits a change that the node makes by itself, such as a copy during a migration. It needs
     /// no permission, and is not audited.
     pub async fn apply_for_node(
-        group: &dyn Consensus,
+        log: &dyn Consensus,
         change: Proposal,
     ) -> Result<Reply, GroupError> {
-        commit(group, change.into()).await
+        commit(log, change.into()).await
     }
 
     /// Commits a change, and waits until this node has applied it.
@@ -300,7 +304,7 @@ impl WriteRequest {
             ) && !self.principal.is_admin(),
             ..command
         };
-        let reply = commit(&*self.principal.authorizer.group, command).await?;
+        let reply = commit(&*self.log, command).await?;
         self.applied.fetch_add(1, Relaxed);
         Ok(reply)
     }
@@ -321,7 +325,10 @@ impl WriteRequest {
         // request instead, because its gray release vanishes alike whatever the outcome is.
         let is_rollout = matches!(change, Proposal::Rollout(_));
         let key = description.keys.first().filter(|_| !is_rollout);
-        let read = || key.and_then(|key| audited_value(authorizer, key)).into();
+        let read = || {
+            key.and_then(|key| audited_value(&authorizer.runtime, &*self.log, key))
+                .into()
+        };
         let before = read();
         let result = self.commit(Command::audited(change, record), slots).await;
         (entry.before, entry.after) = differences(before, read());
@@ -398,8 +405,8 @@ impl Drop for WriteRequest {
 }
 
 #[expect(clippy::disallowed_methods, reason = "this is the only caller")]
-async fn commit(group: &dyn Consensus, command: Command) -> Result<Reply, GroupError> {
-    group.propose(command).await
+async fn commit(log: &dyn Consensus, command: Command) -> Result<Reply, GroupError> {
+    log.propose(command).await
 }
 
 /// The size of a change, or of the text of the config that it publishes.

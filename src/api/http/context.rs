@@ -415,7 +415,8 @@ impl Context {
             // An undeclared parameter may be a token, under a name that a client chose.
             let names = self.api.routes.recorded_names(self.operation);
             let params = self.params.select(names);
-            Writer::new(&self.principal, self.operation, self.agent(), params)
+            let log = &self.api.ops.group;
+            Writer::new(log, &self.principal, self.operation, self.agent(), params)
         })
     }
 

@@ -140,7 +140,7 @@ impl UnaryService {
             EntryKind::Agent => OperationId::ReleaseAgentCard,
         };
         let params = json!({"name": name.name, "version": version});
-        let writer = Writer::new(principal, operation, AGENT, params);
+        let writer = Writer::new(&self.group, principal, operation, AGENT, params);
 
         let entries = self.registries(principal).writer(&writer);
         let key = entries

@@ -105,7 +105,8 @@ impl UnaryService {
             ..principal.author()
         };
 
-        write(principal, id, Proposal::Config(operation), config_rejection).await?;
+        let change = Proposal::Config(operation);
+        write(&self.group, principal, id, change, config_rejection).await?;
         Ok(wire::done())
     }
 

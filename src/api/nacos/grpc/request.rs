@@ -345,6 +345,7 @@ impl UnaryService {
         };
 
         write(
+            &self.group,
             principal,
             operation,
             Proposal::Instance(change),
@@ -799,12 +800,13 @@ pub(crate) fn engine_error(rejection: &NodeError) -> RequestError {
 
 /// Makes the persistent change of a request. `render_rejection` converts the engine's error.
 pub(super) async fn write(
+    log: &Arc<dyn Consensus>,
     principal: &Principal,
     operation: OperationId,
     change: Proposal,
     render_rejection: fn(&NodeError) -> RequestError,
 ) -> Result<(), RequestError> {
-    let writer = Writer::new(principal, operation, AGENT, json!({}));
+    let writer = Writer::new(log, principal, operation, AGENT, json!({}));
     match writer.apply(change).await {
         Ok(_) => Ok(()),
         Err(AuthError::Group(GroupError::Rejected(rejection))) => Err(render_rejection(&rejection)),
