@@ -26,6 +26,7 @@
 //! - `user_clients.rs` finds clients by their logins, for plans and for rotations of passwords.
 //! - `origins/` starts, shows and ends migrations and links. `restore.rs` restores a namespace from
 //!   a backup.
+//! - `expiry.rs` removes overrides, settings and maintenance that have ended.
 //! - `names/` tells whether a name exists, and which one may have been meant.
 //! - `reads.rs` reads the registry for all of them and for the HTTP handlers. Each read takes an
 //!   authorization proof.
@@ -44,6 +45,7 @@ pub mod disabled;
 pub mod doctor;
 pub mod drain;
 pub mod endpoints;
+pub mod expiry;
 pub mod explain;
 pub mod health;
 mod hosts;

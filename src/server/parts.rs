@@ -6,7 +6,7 @@ use roster_api::nacos::udp::UdpPusher;
 use roster_auth::{Authorizer, FirstAdmin};
 use roster_bridge::Bridges;
 use roster_cluster::raft::Group;
-use roster_ops::{Ops, recorder::FlightRecorder};
+use roster_ops::{Ops, expiry::Expiry, recorder::FlightRecorder};
 use roster_runtime::{DataDir, Runtime, connection::Connections};
 use roster_settings::ServerSettings;
 
@@ -81,6 +81,12 @@ impl NodeParts {
         tasks.spawn_until(stop, "disk-scan", async move {
             group.scan_disk_regularly().await;
         });
+
+        let expiry = Expiry {
+            runtime: self.runtime.clone(),
+            log: self.group.clone(),
+        };
+        tasks.spawn_until(stop, "expiry", expiry.run());
 
         tasks.spawn_until(stop, "statistics", sample_statistics(self.ops.clone()));
         if let Some(interval) = settings.rebalance_interval {

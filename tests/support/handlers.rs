@@ -1,13 +1,13 @@
 //! A node without sockets. Tests call its HTTP handlers directly.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use roster_api::{
     http::{Api, Process, Router},
     router::{http_router, http_routes},
 };
-use roster_auth::{Authorizer, Writer, audit::AuditTrail};
+use roster_auth::{Authorizer, audit::AuditTrail};
 use roster_bridge::Bridges;
 use roster_cluster::{
     peer::{PeerSettings, Peers},
@@ -17,7 +17,7 @@ use roster_engine::{
     node::{Input, Membership, Reply},
     state_machine::State,
 };
-use roster_model::{Command, ExpiredValue, NodeId, Proposal, ProposalId};
+use roster_model::{Command, NodeId, ProposalId};
 use roster_ops::{Ops, watch::Watches};
 use roster_runtime::{DataDir, Runtime, connection::Connections, metrics::Metrics};
 use roster_settings::RawSettings;
@@ -101,30 +101,6 @@ impl InstantConsensus {
             runtime,
             machine: Mutex::default(),
         })
-    }
-
-    /// Removes unused settings every 5 s, as the leader of a real group does.
-    pub async fn forget(self: Arc<Self>) {
-        loop {
-            tokio::time::sleep(Duration::from_secs(5)).await;
-            let asked = self.runtime.handle(Input::FindExpired { after: None });
-            let Ok(Reply::Expired(keys, _)) = asked else {
-                unreachable!("the reply to `Forgettable`")
-            };
-            let was = |key| {
-                self.machine
-                    .lock()
-                    .0
-                    .fingerprint(&key)
-                    .map(|was| ExpiredValue { key, was })
-            };
-            let things: Vec<ExpiredValue> = keys.into_iter().filter_map(was).collect();
-            if !things.is_empty() {
-                Writer::apply_for_node(&*self, Proposal::Forget(things))
-                    .await
-                    .expect("never rejected");
-            }
-        }
     }
 }
 

@@ -548,8 +548,6 @@ impl Group {
             () = join => StopReason::Stopped,
             () = self.recover(running) => StopReason::Stopped,
             () = self.finish_restore() => StopReason::Stopped,
-            () = self.expire_settings_regularly(running) => StopReason::Stopped,
-            () = self.remove_ended_overrides(running) => StopReason::Stopped,
             () = self.leave_joint_configurations(running) => StopReason::Stopped,
         }
     }

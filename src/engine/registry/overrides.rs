@@ -1,7 +1,7 @@
 //! Overrides of ephemeral instances end with a deregistration.
 //!
 //! A deregistration needs no quorum. So a node ends the override in its own registry, and then
-//! has it removed from the Raft group (`cluster/raft/requests/expiry.rs`).
+//! has it removed from the Raft group (`ops/expiry.rs`).
 //!
 //! Spring Cloud Alibaba deregisters and registers again after a config refresh. So the override
 //! ends only after a grace period, or as soon as another process registers the address. The same

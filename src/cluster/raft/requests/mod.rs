@@ -2,7 +2,6 @@
 //!
 //! Start with `propose.rs`. `outbox.rs` sends the proposals to the leader in batches.
 
-pub(super) mod expiry;
 pub(super) mod outbox;
 pub(super) mod proposal_ids;
 pub(super) mod propose;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use roster_cluster::raft::Consensus;
 use roster_engine::node::Output;
+use roster_ops::expiry::Expiry;
 use roster_runtime::{
     Runtime,
     probe::{ProbeTargets, Prober},
@@ -46,7 +47,11 @@ pub fn on_node<T, F: Future<Output = T>>(act: impl FnOnce(Target) -> F) -> T {
 /// A Raft group of one node. It removes unused settings.
 pub fn instant_consensus(runtime: &Arc<Runtime>) -> Arc<dyn Consensus> {
     let group = InstantConsensus::new(runtime.clone());
-    tokio::spawn(group.clone().forget());
+    let expiry = Expiry {
+        runtime: runtime.clone(),
+        log: group.clone(),
+    };
+    tokio::spawn(expiry.run());
     group
 }
 
