@@ -57,6 +57,78 @@ fn the_deterministic_crates_have_the_same_clippy_rules() {
     }
 }
 
+/// The parts of `src/cluster/raft`, from the bottom up.
+const RAFT_LAYERS: [&str; 16] = [
+    "directory",
+    "problem",
+    "error",
+    "settings",
+    "supervisor",
+    "transport",
+    "node",
+    "requests",
+    "members",
+    "replica",
+    "monitoring",
+    "backups",
+    "driver",
+    "consensus",
+    "group",
+    "service",
+];
+
+/// The layers above `layer` that a file of it imports from.
+fn layers_above(layer: &str, file: &str) -> Vec<&'static str> {
+    let imports = file.split("use crate::").skip(1);
+    let imports: String = imports.filter_map(|rest| rest.split(';').next()).collect();
+    let imports: String = imports.split_whitespace().collect();
+
+    let above = RAFT_LAYERS.into_iter().skip_while(|name| *name != layer);
+    let is_imported = |name: &&str| {
+        let prefixes = ["raft::", "{", ","];
+        prefixes
+            .iter()
+            .any(|prefix| imports.contains(&format!("{prefix}{name}::")))
+    };
+    above.skip(1).filter(is_imported).collect()
+}
+
+#[test]
+fn the_parts_of_raft_use_only_those_below_them_and_the_supervisor_does_no_io() {
+    assert_eq!(
+        layers_above("node", "use crate::raft::{error::A, group::B};"),
+        ["group"]
+    );
+
+    for (path, text) in sources("src/cluster/raft") {
+        let part = path
+            .iter()
+            .skip_while(|part| *part != "raft")
+            .nth(1)
+            .unwrap();
+        let layer = Path::new(part).file_stem().unwrap().to_str().unwrap();
+        if matches!(layer, "mod" | "tests") || path.ends_with("tests.rs") {
+            continue;
+        }
+
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        assert!(RAFT_LAYERS.contains(&layer), "{path:?} has no layer");
+        assert_eq!(layers_above(layer, code), [""; 0], "{path:?}");
+
+        if layer == "supervisor" {
+            for call in [
+                ".await",
+                "Instant::now",
+                ".elapsed()",
+                "fs::",
+                "identity_file",
+            ] {
+                assert!(!code.contains(call), "{path:?} has {call}");
+            }
+        }
+    }
+}
+
 /// The calls in product code that read a file, the standard input or a secret variable directly.
 fn direct_reads(file: &str) -> Vec<&'static str> {
     let product = file.split("#[cfg(test)]\nmod tests {").next();
@@ -101,9 +173,9 @@ fn input_from_people_goes_through_one_module() {
         "cli/dev/mod.rs",
         "cli/login.rs",
         "cli/plan.rs",
-        "cluster/raft/integrity/quarantine.rs",
-        "cluster/raft/members/identity.rs",
-        "cluster/raft/state/version.rs",
+        "cluster/raft/directory/identity.rs",
+        "cluster/raft/directory/quarantine.rs",
+        "cluster/raft/directory/version.rs",
         "ops/recorder/segments.rs",
         "runtime/clock_ceiling.rs",
         "runtime/journal.rs",

@@ -13,8 +13,8 @@
 //! - `peer/` is the transport: an authenticated handshake, one stream to each member, and forwarded
 //!   writes. Start in `peer/peers.rs`.
 //! - `raft/` runs openraft on the store of `roster-store`. Start at the trait `Consensus` in
-//!   `raft/consensus.rs`, then read `raft/requests/propose.rs`. `raft/members/bootstrap.rs` forms
-//!   the group.
+//!   `raft/consensus.rs`, then read `raft/requests/propose.rs`. `raft/supervisor/` decides
+//!   what a node does in the group.
 
 pub mod peer;
 pub mod raft;

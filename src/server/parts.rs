@@ -86,7 +86,8 @@ impl NodeParts {
             runtime: self.runtime.clone(),
             log: self.group.clone(),
         };
-        tasks.spawn_until(stop, "expiry", expiry.run());
+        // Clients deregister while the node stops, which ends their overrides.
+        tasks.spawn_until(ended, "expiry", expiry.run());
 
         tasks.spawn_until(stop, "statistics", sample_statistics(self.ops.clone()));
         if let Some(interval) = settings.rebalance_interval {

@@ -1,6 +1,6 @@
 //! The errors of the raft group.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{io, path::PathBuf};
 
 use hyper::StatusCode;
 use openraft::{
@@ -12,7 +12,10 @@ use roster_model::{BinaryTooOld, RaftPart};
 use roster_store::{DAMAGE_ADVICE, StoreError, types::TypeConfig};
 use thiserror::Error;
 
-use crate::raft::{GroupProblem, MemberIdentityError, VersionFileError};
+use crate::raft::{
+    GroupProblem,
+    directory::{identity::MemberIdentityError, version::VersionFileError},
+};
 
 /// Why the raft group did not do what it was asked.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
@@ -86,7 +89,7 @@ impl From<NotRunning> for GroupError {
 }
 
 /// Why Raft does not run on this node.
-#[derive(Clone, Debug, Error)]
+#[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub(crate) enum NotRunning {
     #[error("this node has not read its stored data yet")]
     Starting,
@@ -97,9 +100,9 @@ pub(crate) enum NotRunning {
     ChangingIdentity,
     #[error("this node is stopping")]
     Stopping,
-    /// Only a restart changes this.
-    #[error(transparent)]
-    Failed(Arc<RaftFailure>),
+    /// Only a restart changes this. The text is that of a [`RaftFailure`].
+    #[error("{0}")]
+    Failed(String),
     /// The data of the node is wrong, so it has left Raft.
     #[error("{0}")]
     Fenced(GroupProblem),

@@ -1,236 +1,65 @@
-//! The raft group as this node takes part in it: its settings, its state, and what all other files
-//! of this module share.
+//! The Raft group as the rest of the server sees it. It builds the parts, and passes each call on to
+//! one of them.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    path::PathBuf,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{io, sync::Arc, thread, time::Duration};
 
 use compact_str::CompactString;
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::WatchReceiver;
-use parking_lot::Mutex;
-use roster_model::{ClusterVersion, Millis, NodeId, RaftPart, Suffrage};
-use roster_runtime::{Runtime, random_bits};
-use roster_store::{
-    LogStore, Medium, OnDisk, Snapshots,
-    encryption::KeyRing,
-    state::{applied::SharedAppliedState, state_machine::StateMachine},
-    types::{RaftMember, RaftMembership, RaftMetrics, TypeConfig},
-};
+use openraft_rt::deterministic_rng::DeterministicRng;
+use openraft_rt_tokio::TokioRuntime;
+use roster_engine::{node::Reply, serving::Access, state_machine::State};
+use roster_model::{AuditedRequest, ClusterVersion, Command, HealthReport, Proposal};
+use roster_runtime::{Runtime, random_bits, release_memory};
+use roster_store::{Medium, OnDisk};
+use roster_wire::proto::raft::{self as proto, change_request::Change};
 use tokio::{
-    runtime::Handle,
-    sync::{Notify, Semaphore, SetOnce, watch},
-    time::Instant,
+    runtime::Builder,
+    sync::oneshot,
+    time::{Instant, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tonic::service::Routes;
-use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
     peer::{PeerDialer, Peers},
     raft::{
-        GroupExit,
-        elections::failover::LeaderMonitor,
-        error::NotRunning,
-        integrity::{diagnosis::Diagnosis, read_replica::ReadReplica},
-        lifecycle::StopReason,
-        members::{
-            foreign_nodes::ForeignNodes,
-            identity::{IdentityFile, MemberIdentity, MemberIdentityError},
+        backups::backup::{Backup, stream_state},
+        consensus::{Consensus, MemberChange},
+        directory::{
+            identity::{IdentityFile, MemberIdentityError},
+            key_usage::KeyUsage,
         },
-        monitoring::{health::DiskScan, lag::LagTracker},
-        requests::{
-            outbox::Outbox,
-            proposal_ids::ProposalIds,
-            propose::{Attempt, ReadIndex},
-            read_batch::ReadBatcher,
-        },
-        transport::{client_pool::ClientPool, service},
+        driver::{Driver, Tools},
+        error::{GroupError, NotRunning},
+        members::{Members, enrollment::Enrollment},
+        monitoring::{disk_scan::DiskScanner, health, metrics, status::Status},
+        node::{LocalNode, Participation},
+        replica::ReadReplica,
+        requests::{propose::Proposer, reads::Reads, route::Router},
+        settings::{Bootstrap, Jitter, Profile, RaftSettings},
+        supervisor::{Event, GroupExit},
     },
 };
 
-/// The maximum number of proposals of this node's callers under way at the same time. Beyond that
-/// callers get [`GroupError::Busy`](super::GroupError::Busy).
-pub const PROPOSALS: usize = 4_096;
-/// For so long after its last request, a member counts as waiting for the commit index.
-const COMMIT_AWAITED: Duration = Duration::from_millis(100);
+/// How long the start of the server waits until the stored data is read.
+const LOAD_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long the start of the server then waits until a node that is the only voter has caught up.
+/// A new node must first bootstrap its group, which takes a few syncs of the disk.
+const ALONE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Times and sizes of the raft group.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RaftSettings {
-    /// How long a caller waits for a write. SDKs give up after 3 s.
-    pub write_timeout: Duration,
-    /// Pause between the leader's heartbeats.
-    pub heartbeat: Duration,
-    /// Election timeout. Each follower draws a random one between these two.
-    pub election: (Duration, Duration),
-    /// Number of log entries after which a node makes a snapshot of a small state
-    /// (`state/compaction.rs`).
-    pub snapshot_entries: u64,
-    /// Number of entries that stay in the log after a snapshot, so that a follower that was away
-    /// briefly needs no snapshot.
-    pub kept_entries: u64,
-    /// How long a node that starts and finds no leader refuses to answer from data that may be old.
-    pub recovery: Duration,
-    /// How long no member must have reached a non-voter before the leader evicts it.
-    pub non_voter_timeout: Duration,
-    /// Whether this node may join without a key although the members encrypt their data.
-    pub join_unencrypted: bool,
-    /// Seed for elections, pauses and proposal ids. Must differ in each run of each node. Random if
-    /// none is given.
-    pub seed: Option<u64>,
-    /// The newest cluster version that this node understands. Only tests pretend another one than
-    /// that of the binary.
-    pub newest_version: ClusterVersion,
-}
-
-impl RaftSettings {
-    /// The recommended settings. The group replaces a silent leader within about 2 s.
-    pub const DEFAULT: Self = Self {
-        write_timeout: Duration::from_millis(2_500),
-        heartbeat: Duration::from_millis(200),
-        election: (Duration::from_millis(650), Duration::from_millis(975)),
-        snapshot_entries: 20_000,
-        kept_entries: 10_000,
-        recovery: Duration::from_secs(5),
-        non_voter_timeout: Duration::from_secs(300),
-        join_unencrypted: false,
-        seed: None,
-        newest_version: ClusterVersion::NEWEST,
-    };
-}
-
-/// Where a node keeps its data, and how it finds its group at the first start.
-#[derive(Clone, Debug)]
-pub struct Bootstrap {
-    /// Directory of the group's data.
-    pub dir: PathBuf,
-    /// The keys for that data, and for backups.
-    pub keys: KeyRing,
-    /// Sorted main addresses. If `is_initial_member`: all nodes that bootstrap the group together,
-    /// this one included. Otherwise: members that this node asks to join.
-    pub seeds: Vec<CompactString>,
-    /// Whether the seeds may found a new group.
-    pub is_initial_member: bool,
-    /// Whether anybody could join with a secret from the documentation. Then this node founds no
-    /// group, but still joins an existing one.
-    pub accepts_published_secret: bool,
-    /// Whether this node asks to join as a voter. Once it is a member, the group decides that.
-    pub suffrage: Suffrage,
-}
-
-pub(crate) type Raft = openraft::Raft<TypeConfig, StateMachine>;
-
-/// A running raft, and what belongs to it.
-pub(crate) struct RunningRaft {
-    pub(crate) raft: Raft,
-    /// Changes with the role of this node, the leader and the members. Closed when Raft has
-    /// stopped.
-    pub(crate) role_changes: watch::Receiver<()>,
-    pub(crate) identity: MemberIdentity,
-    /// The applied state.
-    pub(crate) shared: Arc<SharedAppliedState>,
-    pub(crate) snapshots: Snapshots,
-    pub(crate) log: LogStore,
-    /// When this node last accepted a message from a leader.
-    pub(crate) last_append_at: Mutex<Option<Instant>>,
-    pub(crate) monitor: LeaderMonitor,
-    pub(crate) signals: Arc<RaftSignals>,
-    /// The main addresses at which empty nodes must hear that this node has data.
-    pub(crate) announce_to: watch::Sender<BTreeSet<CompactString>>,
-    /// For how long no member has reached each other non-voter, by its id.
-    pub(crate) silences: Mutex<BTreeMap<u64, Millis>>,
-    /// Cancelled when openraft has dropped the state machine, and so applies nothing more.
-    pub(crate) state_machine_dropped: CancellationToken,
-}
-
-/// What the parts of a running raft tell each other. Its connections exist before [`RunningRaft`]
-/// does.
-#[derive(Default)]
-pub(crate) struct RaftSignals {
-    /// Why raft must stop. Once this is set, the node answers no request of Raft.
-    pub(crate) stop_reason: SetOnce<StopReason>,
-    /// The log entries before this index are purged, or are about to be.
-    pub(crate) first_kept: AtomicU64,
-    /// When other members last sent a proposal or a strong read, by their main address.
-    member_requests: Mutex<BTreeMap<CompactString, Instant>>,
-}
-
-impl RaftSignals {
-    /// Records that the member at `address` has a caller, which it can only answer once it learns
-    /// of a commit.
-    pub(crate) fn record_member_request(&self, address: CompactString) {
-        let mut requests = self.member_requests.lock();
-        requests.retain(|_, at| at.elapsed() < COMMIT_AWAITED);
-        requests.insert(address, Instant::now());
-    }
-
-    /// Whether a caller at the member at `address` probably waits for the commit index.
-    pub(crate) fn is_commit_awaited(&self, address: &str) -> bool {
-        let asked_at = self.member_requests.lock().get(address).copied();
-        asked_at.is_some_and(|at| at.elapsed() < COMMIT_AWAITED)
-    }
-
-    /// Asks Raft to stop on this node. Only the first reason is kept.
-    pub(crate) fn stop(&self, reason: StopReason) {
-        // The first reason counts.
-        let _ = self.stop_reason.set(reason);
-    }
-}
-
-/// How this node takes part in the group: with a running Raft, or not at all.
-pub(crate) type Participation = Result<Arc<RunningRaft>, NotRunning>;
-
-/// The raft group, seen from this node.
+/// The Raft group, seen from this node.
 pub struct Group {
-    /// A reference to itself, for tasks that outlive the call that starts them.
-    this: Weak<Self>,
-    /// Id of the data directory. A node whose directory was emptied gets another one.
-    pub(crate) disk_id: NodeId,
-    pub(crate) runtime: Arc<Runtime>,
-    pub(crate) peers: Arc<Peers>,
-
-    pub(crate) medium: Arc<dyn Medium>,
-    pub(crate) bootstrap: Bootstrap,
-    pub(crate) settings: RaftSettings,
-    /// Counts up. Its hashes are the random numbers of [`Group::jitter`].
-    random: AtomicU64,
-    part: watch::Sender<Participation>,
-    pub(crate) diagnosis: Diagnosis,
-    /// Notified when this node got another identity. Raft must then be started anew.
-    pub(crate) identity_changed: Notify,
-    /// Held while an identity is stored.
-    pub(crate) storing_identity: tokio::sync::Mutex<()>,
-    /// Held by the leader while it changes the members.
-    pub(crate) changing_members: Arc<tokio::sync::Mutex<()>>,
+    pub(crate) node: Arc<LocalNode>,
+    pub(crate) router: Arc<Router>,
+    pub(crate) proposer: Arc<Proposer>,
+    pub(crate) reads: Arc<Reads>,
+    pub(crate) members: Arc<Members>,
+    pub(crate) enrollment: Arc<Enrollment>,
+    pub(crate) replica: Arc<ReadReplica>,
+    scanner: Arc<DiskScanner>,
+    medium: Arc<dyn Medium>,
     /// Held while a backup is written.
-    pub(crate) backing_up: Arc<tokio::sync::Mutex<()>>,
-    pub(crate) ids: ProposalIds,
-    /// One permit for each further proposal that callers of this node may make.
-    pub(crate) proposals: Semaphore,
-    /// The async runtime of the server. All that must go on while the disk hangs runs there,
-    /// because the thread of Raft may block in the database.
-    pub(crate) workers: Handle,
-    /// For the proposals and reads of callers, and for a read replica. It runs on the `workers`.
-    pub(crate) clients: ClientPool,
-    /// For heartbeats, votes and status requests. Only the thread of raft uses them, so they never
-    /// wait for other threads.
-    pub(crate) control: Arc<ClientPool>,
-    pub(crate) reads: Arc<ReadBatcher<Result<ReadIndex, Attempt>>>,
-    /// The state that the registry shows. It outlasts raft. None if no store was read.
-    pub(crate) applied: Mutex<Option<Arc<SharedAppliedState>>>,
-    pub(crate) replica: ReadReplica,
-    pub(crate) foreign_nodes: Mutex<ForeignNodes>,
-    /// What the last scan of the data directory has found.
-    pub(crate) disk_scan: Mutex<DiskScan>,
-    pub(crate) lag: Mutex<LagTracker>,
-    pub(crate) outbox: Outbox,
+    backing_up: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Group {
@@ -271,214 +100,302 @@ impl Group {
             })?,
         };
 
-        // Unlike `run_id`, this need not be unique, so 0 will do if there are no random numbers.
-        // At worst, nodes then retry at the same moments.
-        let jitter_seed = settings
-            .seed
-            .unwrap_or_else(|| getrandom::u64().unwrap_or_default());
-
-        Ok(Arc::new_cyclic(|this| Self {
-            this: this.clone(),
+        let profile = Profile {
+            address: runtime.cluster().address.clone(),
             disk_id,
-            diagnosis: Diagnosis::new(runtime.clone()),
-            runtime,
-            peers,
-            medium,
-            disk_scan: Mutex::new(DiskScan::run(&bootstrap)),
             bootstrap,
             settings,
-            random: AtomicU64::new(jitter_seed),
-            part: watch::Sender::new(Err(NotRunning::Starting)),
-            identity_changed: Notify::new(),
-            storing_identity: tokio::sync::Mutex::default(),
-            changing_members: Arc::default(),
+        };
+        let jitter = Jitter::new(!run_id as u64);
+        let node = Arc::new(LocalNode::new(profile, runtime, peers, calls, jitter));
+
+        let router = Arc::new(Router::new(node.clone()));
+        let proposer = Arc::new(Proposer::new(node.clone(), router.clone(), run_id));
+        let reads = Arc::new(Reads::new(node.clone(), router.clone()));
+        let members = Members::new(
+            node.clone(),
+            router.clone(),
+            proposer.clone(),
+            reads.clone(),
+        );
+        let members = Arc::new(members);
+        let replica =
+            ReadReplica::new(node.clone(), router.clone(), reads.clone(), members.clone());
+
+        Ok(Arc::new(Self {
+            enrollment: Arc::new(Enrollment::new(node.clone())),
+            scanner: Arc::new(DiskScanner::new(node.clone())),
+            node,
+            router,
+            proposer,
+            reads,
+            members,
+            replica: Arc::new(replica),
+            medium,
             backing_up: Arc::default(),
-            ids: ProposalIds::new(run_id),
-            proposals: Semaphore::new(PROPOSALS),
-            workers: Handle::current(),
-            clients: ClientPool::new(calls.clone(), Some(Handle::current())),
-            control: Arc::new(ClientPool::new(calls, None)),
-            reads: ReadBatcher::new(),
-            applied: Mutex::default(),
-            replica: ReadReplica::default(),
-            foreign_nodes: Mutex::default(),
-            lag: Mutex::default(),
-            outbox: Outbox::default(),
         }))
     }
 
-    /// The Raft gRPC service, which the server adds to the cluster port for other members and for
-    /// nodes that want to join.
-    pub fn routes(self: &Arc<Self>) -> Routes {
-        Routes::new(service::server(self.clone()))
+    /// Starts a thread that runs raft until `stop` is cancelled. The future ends with the thread,
+    /// and panics if the thread does.
+    pub fn spawn(self: &Arc<Self>, stop: CancellationToken) -> io::Result<BoxFuture<'static, ()>> {
+        let group = self.clone();
+        let (sender, ended) = oneshot::channel();
+        thread::Builder::new().name("raft".into()).spawn(move || {
+            let runtime = Builder::new_current_thread()
+                .on_thread_park(release_memory)
+                .enable_all()
+                .build();
+            let result = runtime.map(|runtime| runtime.block_on(group.run(stop)));
+            // The server may be gone.
+            let _ = sender.send(result);
+        })?;
+        Ok(Box::pin(async {
+            ended
+                .await
+                .expect("the thread of raft must not panic")
+                .expect("raft needs an async runtime");
+        }))
     }
 
-    /// A new `Arc` of this group, for a task that outlives the current call.
-    pub(crate) fn arc(&self) -> Arc<Self> {
-        self.this.upgrade().expect("the caller holds a reference")
+    /// Runs Raft on the current async runtime until `stop` is cancelled. May be called once.
+    pub(crate) async fn run(self: Arc<Self>, stop: CancellationToken) {
+        // Nodes with the same seed would start elections at the same moments.
+        let Profile {
+            settings, disk_id, ..
+        } = &*self.node.profile;
+        let seed = settings
+            .seed
+            .unwrap_or(disk_id.0 as u64 ^ self.node.runtime.time());
+
+        let tools = Tools {
+            node: self.node.clone(),
+            medium: self.medium.clone(),
+            reads: self.reads.clone(),
+            members: self.members.clone(),
+            enrollment: self.enrollment.clone(),
+            replica: self.replica.clone(),
+            scanner: self.scanner.clone(),
+        };
+        DeterministicRng::<TokioRuntime>::scope(seed, Driver::new(tools, stop).run()).await;
     }
 
-    pub(crate) fn identity_file(&self) -> IdentityFile {
-        IdentityFile::new(&self.bootstrap.dir)
+    /// Waits until the node has its stored state and members, or it is clear that there are none.
+    /// Gives up with a warning after a minute. A node that is the only voter also waits briefly
+    /// until it has caught up.
+    pub fn loaded(&self) -> BoxFuture<'_, ()> {
+        Box::pin(self.wait_until_loaded())
     }
 
-    /// Main address of this node.
-    pub(crate) fn address(&self) -> CompactString {
-        self.runtime.cluster().address.clone()
-    }
+    /// The body of [`Self::loaded`], which boxes it so that only this crate compiles it.
+    async fn wait_until_loaded(&self) {
+        let mut part = self.node.watch_participation();
+        let is_loaded = |part: &Participation| !matches!(part, Err(NotRunning::Starting));
+        // Only `is_err` is kept: the value itself would lock the part.
+        if timeout(LOAD_TIMEOUT, part.wait_for(is_loaded))
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "reading the stored persistent instances takes long; the server starts without \
+                 them"
+            );
+        }
 
-    /// The nodes that bootstrap the group together. Empty if this node joins a group.
-    pub(crate) fn initial_members(&self) -> &[CompactString] {
-        if self.bootstrap.is_initial_member {
-            &self.bootstrap.seeds
-        } else {
-            &[]
+        if self.is_alone() {
+            // This node does not wait for others, so it has caught up in a moment.
+            let has_caught_up = async {
+                let runtime = &self.node.runtime;
+                runtime
+                    .wait_for_policy(|policy| policy.persistent != Access::Wait)
+                    .await;
+                // The first writes of a new cluster get the newest rules too.
+                if let Ok(running) = self.node.running() {
+                    running.shared.version_after(ClusterVersion::FIRST).await;
+                }
+            };
+            let _ = timeout(ALONE_TIMEOUT, has_caught_up).await;
         }
     }
 
-    /// Whether this node encrypts its data.
-    pub(crate) fn has_key(&self) -> bool {
-        self.bootstrap.keys.primary_id().is_some()
-    }
-
-    /// Whether this node must stay out of a cluster that encrypts its data.
-    pub(crate) fn lacks_key(&self) -> bool {
-        !self.has_key() && !self.settings.join_unencrypted
-    }
-
-    /// A random factor between 0.5 and 1.5 for pauses, so that nodes do not retry at the same
-    /// moments.
-    pub(crate) fn jitter(&self) -> f64 {
-        let number = self.random.fetch_add(1, Ordering::Relaxed);
-        0.5 + f64::from((xxh3_64(&number.to_le_bytes()) >> 32) as u32) / f64::from(u32::MAX)
-    }
-
-    /// Records whether Raft runs on this node, or why it does not, and wakes the tasks that watch
-    /// for that.
-    pub(crate) fn set_participation(&self, part: Participation) {
-        self.part.send_modify(|current| *current = part);
-    }
-
-    pub(crate) fn watch_participation(&self) -> watch::Receiver<Participation> {
-        self.part.subscribe()
+    /// Whether this node is the only voter, or is about to bootstrap a group alone.
+    fn is_alone(&self) -> bool {
+        if let Ok(running) = self.node.running() {
+            let members = running.shared.current().meta.last_membership;
+            if members.voter_ids().next().is_some() {
+                return members.voter_ids().eq([running.identity.id]);
+            }
+        }
+        let profile = &self.node.profile;
+        *profile.initial_members() == [&profile.address]
     }
 
     /// Whether the group removed this node.
     pub fn is_removed(&self) -> bool {
-        matches!(self.running(), Err(NotRunning::Removed))
-    }
-
-    /// Whether this node can reach no leader while its process runs, so that retrying a proposal is
-    /// useless: the group has removed it, or Raft has failed on the only member.
-    pub(crate) fn is_leaderless_for_good(&self) -> bool {
-        match self.running().map_err(|cause| cause.part()) {
-            Err(RaftPart::Removed) => true,
-            Err(RaftPart::Broken) => self.runtime.cluster().peers.is_empty(),
-            _ => false,
-        }
+        matches!(self.node.running(), Err(NotRunning::Removed))
     }
 
     /// Returns when the process of this node must end, with the reason.
     pub async fn exit(&self) -> GroupExit {
-        self.diagnosis.exit().wait().await.clone()
+        self.node.exit.wait().await.clone()
     }
 
-    /// The applied state that the registry shows, even after Raft has stopped. `None` if no state
-    /// was loaded yet.
-    pub(crate) fn applied(&self) -> Option<Arc<SharedAppliedState>> {
-        self.applied.lock().clone()
+    /// If this node leads and another member is up, tries for up to 2 s to transfer the leadership.
+    /// A failure is only logged. Call it before the node stops, so that the group need not wait for
+    /// an election.
+    pub fn hand_over(&self) -> BoxFuture<'_, ()> {
+        // With the box, only this crate compiles openraft.
+        Box::pin(self.members.hand_over())
     }
 
-    /// The running raft, or the reason why there is none.
-    pub(crate) fn running(&self) -> Participation {
-        self.part.borrow().clone()
+    /// Scans the data directory every few seconds. Never completes.
+    pub async fn scan_disk_regularly(&self) {
+        self.scanner.scan_regularly().await;
     }
 }
 
-impl RunningRaft {
-    /// A copy of the state that openraft last reported, such as the role, the leader, the members
-    /// and the log positions.
-    pub(crate) fn metrics(&self) -> RaftMetrics {
-        self.raft.metrics().borrow_watched().clone()
-    }
+#[tonic::async_trait]
+impl Consensus for Group {
+    async fn propose(&self, command: Command) -> Result<Reply, GroupError> {
+        let began = Instant::now();
+        let kind = command.change.kind();
+        // The metrics alert on failed writes, and nobody waits for an expiry.
+        let is_counted = !matches!(command.change, Proposal::Forget(_));
 
-    /// The voters and learners according to the newest membership in this node's log, which may not
-    /// be committed yet.
-    pub(crate) fn members(&self) -> RaftMembership {
-        self.metrics().membership_config.membership().clone()
-    }
-
-    /// The main addresses of the other members.
-    pub(crate) fn other_addresses(&self) -> Vec<CompactString> {
-        self.members()
-            .nodes()
-            .filter(|(id, _)| **id != self.identity.id)
-            .map(|(_, member)| member.address.clone())
-            .collect()
-    }
-
-    /// Whether this node has ever voted or written a log entry.
-    pub(crate) fn has_data(&self) -> bool {
-        // The metrics of openraft do not tell this right after the start.
-        self.log.has_data()
-    }
-
-    /// The leader that this node knows of. It may be dead.
-    pub(crate) fn leader(&self) -> Option<(u64, RaftMember)> {
-        // This runs for each proposal, so it does not clone all metrics.
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let id = metrics.current_leader?;
-        Some((id, metrics.membership_config.get_node(&id).cloned()?))
-    }
-
-    /// Returns when this node learns of a leader whose member id differs from `than`, or from that
-    /// of its present leader for `None`.
-    pub(crate) async fn wait_for_other_leader(&self, than: Option<u64>) {
-        let than = than.or_else(|| self.raft.metrics().borrow_watched().current_leader);
-        self.wait_for_role(|metrics| {
-            metrics.current_leader.is_some() && metrics.current_leader != than
-        })
-        .await;
-    }
-
-    /// Returns when this node becomes the leader. A term in which it leads already does not count.
-    pub(crate) async fn wait_until_elected(&self) {
-        let led_term =
-            |metrics: &RaftMetrics| metrics.state.is_leader().then_some(metrics.current_term);
-        let before = led_term(&self.raft.metrics().borrow_watched());
-        self.wait_for_role(|metrics| led_term(metrics) > before)
-            .await;
-    }
-
-    /// Returns when `condition` holds, which may depend only on the role of this node, the leader
-    /// and the members. Unlike `Raft::wait`, it does not wake with each log entry. If Raft stops
-    /// first, it never returns.
-    pub(crate) async fn wait_for_role(&self, condition: impl Fn(&RaftMetrics) -> bool) {
-        let metrics = self.raft.metrics();
-        let mut changes = self.role_changes.clone();
-        while !condition(&metrics.borrow_watched()) {
-            if changes.changed().await.is_err() {
-                std::future::pending::<()>().await;
-            }
+        let result = self.proposer.check_and_propose(command).await;
+        if let Err(error) = &result {
+            // The text of a rejection may quote the proposal.
+            tracing::debug!(kind, status = %error.status(), "answering a proposal with an error");
         }
+        if is_counted {
+            metrics::proposed(self.node.runtime.meter(), &result, began.elapsed());
+        }
+        result
     }
 
-    /// Whether this node has finished joining: it votes, or the group has committed that it is a
-    /// non-voter.
-    pub(crate) fn has_joined(&self) -> bool {
-        let committed = self.metrics().committed_membership_config;
-        self.is_voter()
-            || committed
-                .get_node(&self.identity.id)
-                .is_some_and(|member| member.suffrage.is_non_voter())
+    fn status(&self) -> Status {
+        Status::of(&self.node, self.scanner.problems())
     }
 
-    /// Whether this node votes, according to the newest membership that it knows.
-    pub(crate) fn is_voter(&self) -> bool {
-        self.metrics()
-            .membership_config
-            .voter_ids()
-            .any(|voter| voter == self.identity.id)
+    fn state(&self) -> Result<State, GroupError> {
+        if !self.router.is_read_replica() {
+            self.node.running()?;
+        }
+        let applied = self.node.applied().ok_or_else(|| self.router.not_ready())?;
+        Ok(applied.current().state)
+    }
+
+    async fn change_members(
+        &self,
+        change: MemberChange,
+        request: Option<AuditedRequest>,
+    ) -> Result<u64, GroupError> {
+        let change = match change {
+            MemberChange::Join(address) => Change::Join(proto::Join { address }),
+            MemberChange::Remove(address) => Change::Leave(proto::Leave { address }),
+            MemberChange::SetSuffrage(address, suffrage) => {
+                Change::SetSuffrage(proto::SetSuffrage {
+                    address,
+                    non_voter: suffrage.is_non_voter(),
+                })
+            }
+            MemberChange::FinishUpgrade => Change::FinishUpgrade(proto::FinishUpgrade {}),
+            MemberChange::Transfer(address) => Change::Transfer(proto::TransferTo {
+                address: address.unwrap_or_default(),
+            }),
+        };
+        self.members.change(change, request).await
+    }
+
+    async fn snapshot(&self) -> Result<(), GroupError> {
+        let running = self.node.running()?;
+        running
+            .raft
+            .trigger()
+            .snapshot()
+            .await
+            .map_err(|fatal| GroupError::Unavailable(fatal.to_string()))
+    }
+
+    async fn backup(&self) -> Result<Backup, GroupError> {
+        // Only one at a time, because each takes a thread and keeps an old state in memory.
+        let lock = self
+            .backing_up
+            .clone()
+            .try_lock_owned()
+            .map_err(|_| GroupError::Busy)?;
+
+        // Without a leader the backup is made all the same, because it may be the last copy.
+        let confirmed = self.reads.confirm_current().await;
+        let Some(applied) = self.node.applied().map(|shared| shared.current()) else {
+            return Err(self.router.not_ready());
+        };
+        if applied.meta.last_log_id.is_none() {
+            return Err(self.router.not_ready());
+        }
+
+        let problems = &self.node.standing().problems;
+        let warning = match problems.iter().find(|problem| problem.stops_serving()) {
+            Some(problem) => Some(problem.to_string()),
+            None => confirmed.err().map(|why| why.to_string()),
+        };
+
+        Ok(Backup {
+            chunks: stream_state(applied, self.node.profile.bootstrap.keys.clone(), lock),
+            warning,
+        })
+    }
+
+    fn key_usage(&self) -> KeyUsage {
+        self.scanner.key_usage()
+    }
+
+    fn health_report(&self) -> HealthReport {
+        let route = self.router.replica_route.borrow().clone();
+        health::report(&self.node, &self.status(), route)
+    }
+
+    fn measure_lag(&self) {
+        let members = self.node.runtime.members();
+        let newest = members
+            .iter()
+            .filter_map(|member| member.health.as_ref())
+            .filter(|report| report.has_leader() && !report.is_untrusted)
+            .map(|report| report.applied)
+            .max()
+            .unwrap_or_default();
+
+        self.node.observe(Event::Progress {
+            at: self.node.runtime.clock().tick(),
+            applied: self.node.applied_index(),
+            newest,
+        });
+    }
+
+    fn voter_sets(&self) -> Vec<Vec<CompactString>> {
+        health::voter_sets(&self.node)
+    }
+
+    fn has_leader(&self) -> bool {
+        self.router.is_read_replica() || self.node.running().is_ok_and(|running| running.is_led())
+    }
+
+    fn is_alone_and_current(&self) -> bool {
+        self.node.running().is_ok_and(|running| {
+            let metrics = running.raft.metrics();
+            let metrics = metrics.borrow_watched();
+            // A leader applies the entries of earlier terms before the first one of its own.
+            let applied_term = metrics.last_applied.as_ref().map(|id| id.leader_id.term);
+            metrics.state.is_leader()
+                && applied_term == Some(metrics.current_term)
+                && metrics.membership_config.nodes().count() == 1
+        })
+    }
+
+    async fn catch_up(&self) -> Result<(), GroupError> {
+        self.reads
+            .confirm_current()
+            .await
+            .map_err(|failed| self.router.unavailable(&failed.to_string()))
     }
 }

@@ -10,29 +10,38 @@
 //! - If the store fails, this node stops voting and follows the leader in memory.
 //! - A node that cannot vouch for its data refuses to answer from it.
 //!
-//! `group.rs` has what all parts share, and `lifecycle.rs` starts and stops Raft. Start with
-//! `requests/propose.rs`, which shows how a change is made.
+//! Start with `requests/propose.rs`, which shows how a change is made, and with `supervisor/`, which
+//! decides what a node does. Each part uses only the parts above it in this list:
 //!
+//! - `directory/`: the small files beside the store.
+//! - `problem.rs`, `error.rs`, `settings.rs`: plain types.
+//! - `supervisor/`: all decisions, without I/O.
+//! - `transport/`: requests to other members.
+//! - `node/`: the supervisor under its lock, and the running openraft.
 //! - `requests/`: proposals and strong reads.
-//! - `state/`: compacts the log, and raises the cluster version.
-//! - `members/`: founds the group, joins it, and changes its members.
-//! - `elections/`: replaces a leader that does not serve, and gives elections their time.
-//! - `integrity/`: catches up after a start, checks the data, and copies it when Raft cannot.
-//! - `transport/`: the gRPC service between the members.
+//! - `members/`: changes of the members, and of the cluster version.
+//! - `replica/`: copies the data when Raft cannot.
 //! - `monitoring/`: status, health and metrics.
 //! - `backups/`: backup, restore and recovery.
+//! - `driver/`: starts and stops openraft, and performs the actions of the supervisor.
+//! - `consensus.rs`, `group.rs`: the interface for the server.
+//! - `service/`: answers the requests of other members.
 
 mod backups;
 mod consensus;
-mod elections;
+mod directory;
+mod driver;
 mod error;
 mod group;
-mod integrity;
-mod lifecycle;
 mod members;
 mod monitoring;
+mod node;
+mod problem;
+mod replica;
 mod requests;
-mod state;
+mod service;
+mod settings;
+mod supervisor;
 #[cfg(test)]
 mod tests;
 mod transport;
@@ -42,14 +51,19 @@ pub use backups::{
     offline::{recover, restore},
 };
 pub use consensus::{Consensus, MemberChange};
-pub use error::GroupError;
-pub use group::{Bootstrap, Group, PROPOSALS, RaftSettings};
-pub use integrity::{diagnosis::GroupExit, problem::GroupProblem, quarantine::prepare_rejoin};
-pub use members::identity::MemberIdentityError;
-pub use monitoring::{
+pub use directory::{
+    identity::MemberIdentityError,
     key_usage::{KeyCheckError, KeyUsage, check_keys},
+    quarantine::prepare_rejoin,
+    version::{VersionFileError, check_version},
+};
+pub use error::GroupError;
+pub use group::Group;
+pub use monitoring::{
     metrics::publish_metrics,
     status::{KnownMember, MemberStatus, Status},
 };
-pub use requests::outbox::UNCOMMITTED_BYTES;
-pub use state::version::{VersionFileError, check_version};
+pub use problem::GroupProblem;
+pub use requests::{outbox::UNCOMMITTED_BYTES, propose::PROPOSALS};
+pub use settings::{Bootstrap, RaftSettings};
+pub use supervisor::GroupExit;

@@ -245,6 +245,11 @@ impl SharedAppliedState {
             .send_if_modified(|version| std::mem::replace(version, new) != new);
     }
 
+    /// The index of the last log entry whose changes the registry shows.
+    pub fn shown_index(&self) -> u64 {
+        *self.shown.borrow()
+    }
+
     /// Returns when the registry shows the changes of the log entry with this index.
     pub async fn wait_applied(&self, index: u64) {
         // Usually it does already. Then no subscription is needed.

@@ -29,12 +29,12 @@ use thiserror::Error;
 
 use crate::raft::{
     backups::backup::BackupContents,
-    integrity::quarantine,
-    members::{
-        formation::successor_id,
+    directory::{
         identity::{IdentityFile, MemberIdentity, MemberIdentityError},
+        quarantine,
+        version::{VersionFileError, check_version, note_version},
     },
-    state::version::{VersionFileError, check_version, note_version},
+    supervisor::formation::successor_id,
 };
 
 const RECOVERED: &str = "this node is the only member of a new group now: start it, and let the \

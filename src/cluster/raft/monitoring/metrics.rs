@@ -7,7 +7,8 @@ use roster_model::{ProblemKind, RaftPart, RaftRole, Suffrage};
 use roster_runtime::metrics::{Meter, names};
 use strum::VariantArray;
 
-use crate::raft::{GroupError, KnownMember, Status};
+use super::status::{KnownMember, Status};
+use crate::raft::error::GroupError;
 
 /// Sets the gauges that describe the state of the group.
 pub fn publish_metrics(meter: &Meter, status: &Status) {

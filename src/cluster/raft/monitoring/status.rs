@@ -1,16 +1,19 @@
 //! The state of the raft group as this node sees it, for operators and metrics.
 
-use openraft::{Instant, ServerState};
-use openraft_rt::WatchReceiver;
+use std::time::Duration;
+
+use openraft::ServerState;
 use roster_model::{
     ClusterVersion, CommittedKey, CommittedValue, Millis, NodeId, RaftPart, RaftRole, StoreState,
     Suffrage,
 };
-use roster_store::types::RaftMetrics;
+use tokio::time::Instant;
 
 use crate::raft::{
     GroupProblem,
-    group::{Group, RaftSettings, RunningRaft},
+    node::{LocalNode, RunningRaft},
+    settings::RaftSettings,
+    supervisor::{LEADERLESS_AFTER, MemberFacts},
 };
 
 /// How this node takes part in the group.
@@ -89,9 +92,8 @@ pub struct KnownMember {
     pub matched: Option<u64>,
 }
 
-/// A leader without contact to a quorum, and a follower without contact to the leader, count as
-/// leaderless after this time. Heartbeats are at least ten times as frequent.
-const FOLLOWED_MILLIS: Millis = 3_000;
+/// See [`MemberStatus::is_led`].
+const FOLLOWED_MILLIS: Millis = LEADERLESS_AFTER.as_millis() as Millis;
 
 impl MemberStatus {
     /// Whether this node has a working leader: within the last 3 s it has heard from the leader or,
@@ -104,127 +106,13 @@ impl MemberStatus {
         };
         self.leader.is_some() && ago.is_some_and(|ago| ago <= FOLLOWED_MILLIS)
     }
-}
-
-impl Group {
-    /// Collects how this node takes part in the Raft group, and its current problems, for operators
-    /// and metrics. Waits neither for another node nor for the disk.
-    pub(crate) fn status(&self) -> Status {
-        let mut problems = self.diagnosis.problems();
-        let (part, why, member) = match self.running() {
-            Ok(running) => {
-                // For a node that stays alone, the stored address does not matter.
-                if !running.other_addresses().is_empty() || self.bootstrap.seeds.len() > 1 {
-                    problems.extend(self.find_address_change(&running));
-                }
-                problems.extend(self.find_running_evicted(&running));
-                (
-                    RaftPart::Member,
-                    String::new(),
-                    Some(running.status(&self.settings)),
-                )
-            }
-            Err(cause) => (cause.part(), cause.to_string(), None),
-        };
-
-        // With a leader, or without Raft, the last finding about the quorum is outdated.
-        let is_quorum_finding_outdated = match &member {
-            Some(member) => member.is_led(),
-            None => true,
-        };
-        if is_quorum_finding_outdated {
-            problems.retain(|problem| !matches!(problem, GroupProblem::LostDisks(_)));
-        }
-
-        problems.extend(self.disk_problems());
-
-        Status {
-            part,
-            why,
-            member,
-            problems,
-            last_backup_at: self.last_backup_at(),
-            state_bytes: self
-                .applied()
-                .map_or(0, |applied| applied.current().state.bytes() as u64),
-            store: self.store_state(),
-        }
-    }
-
-    /// Whether this node can write to its store. Needs neither the disk nor the thread of Raft.
-    pub(crate) fn store_state(&self) -> StoreState {
-        match self.running() {
-            Ok(running) if running.is_stalled() => StoreState::Stalled,
-            _ => self.diagnosis.facts().store,
-        }
-    }
-
-    /// When the last scheduled backup was confirmed. `None` if there was none.
-    fn last_backup_at(&self) -> Option<Millis> {
-        let state = self.applied()?.current().state;
-        let CommittedValue::LastBackup(at) = state.get(&CommittedKey::LastBackup)? else {
-            return None;
-        };
-        Some(at)
-    }
-
-    /// Returns `AddressChanged` if the group has stored another main address for this node than the
-    /// one that it advertises now. The other members may then be unable to reach it.
-    pub(crate) fn find_address_change(&self, running: &RunningRaft) -> Option<GroupProblem> {
-        let stored = running
-            .members()
-            .get_node(&running.identity.id)?
-            .address
-            .clone();
-        let current = self.address();
-        (stored != current).then_some(GroupProblem::AddressChanged { stored, current })
-    }
-}
-
-impl RunningRaft {
-    /// Whether this node has a working leader: within the last 3 s it has heard from the leader or,
-    /// as the leader, from a quorum. Cheaper than building a whole `MemberStatus`.
-    pub(crate) fn is_led(&self) -> bool {
-        self.was_led_within(FOLLOWED_MILLIS)
-    }
-
-    /// Like [`Self::is_led`], for another number of milliseconds.
-    pub(crate) fn was_led_within(&self, millis: Millis) -> bool {
-        let metrics = self.raft.metrics();
-        let metrics = metrics.borrow_watched();
-        let ago = if metrics.state.is_leader() {
-            self.quorum_ago(&metrics)
-        } else {
-            self.leader_ago()
-        };
-        metrics.current_leader.is_some() && ago.is_some_and(|ago| ago <= millis)
-    }
-
-    /// Milliseconds since a quorum last acknowledged this node as the leader. `None` if none has.
-    fn quorum_ago(&self, metrics: &RaftMetrics) -> Option<Millis> {
-        match metrics.state {
-            // Without followers there are no heartbeats (`lifecycle.rs`).
-            ServerState::Leader if metrics.membership_config.voter_ids().eq([self.identity.id]) => {
-                Some(0)
-            }
-            _ => metrics
-                .last_quorum_acked
-                .map(|at| Instant::elapsed(&*at).as_millis() as Millis),
-        }
-    }
-
-    /// Milliseconds since this node last accepted a message from a leader. `None` if it never did.
-    fn leader_ago(&self) -> Option<Millis> {
-        self.last_append_at
-            .lock()
-            .map(|at| at.elapsed().as_millis() as Millis)
-    }
 
     /// Collects this member's role, log positions and view of the members, for operators and
     /// metrics.
-    fn status(&self, settings: &RaftSettings) -> MemberStatus {
-        let metrics = self.metrics();
-        let applied = self.shared.current();
+    fn of(running: &RunningRaft, settings: &RaftSettings) -> Self {
+        let millis = |ago: Duration| ago.as_millis() as Millis;
+        let metrics = running.metrics();
+        let applied = running.shared.current();
 
         // While the voters change there are two sets, old and new. `votes` means being in both.
         let voter_sets = metrics.membership_config.get_joint_config();
@@ -245,10 +133,10 @@ impl RunningRaft {
             });
         }
 
-        let own = metrics.membership_config.get_node(&self.identity.id);
-        MemberStatus {
-            group: self.identity.group,
-            id: self.identity.id,
+        let own = metrics.membership_config.get_node(&running.identity.id);
+        Self {
+            group: running.identity.group,
+            id: running.identity.id,
             role: match metrics.state {
                 ServerState::Leader => RaftRole::Leader,
                 ServerState::Follower => RaftRole::Follower,
@@ -260,9 +148,9 @@ impl RunningRaft {
                 ServerState::Shutdown => RaftRole::Stopped,
             },
             term: metrics.current_term,
-            leader: self.leader().map(|(_, leader)| leader.address.into()),
-            quorum_ago: self.quorum_ago(&metrics),
-            leader_ago: self.leader_ago(),
+            leader: running.leader().map(|(_, address)| address.into()),
+            quorum_ago: running.quorum_ago(&metrics).map(millis),
+            leader_ago: running.leader_ago().map(millis),
             last: metrics.last_log_index,
             committed: metrics.local_committed.map(|id| id.index),
             applied: applied.meta.last_log_id.map(|last| last.index),
@@ -275,6 +163,74 @@ impl RunningRaft {
             members,
         }
     }
+}
+
+impl Status {
+    /// Collects how a node takes part in its group. `disk_problems` are those of the last scan.
+    pub(crate) fn of(node: &LocalNode, disk_problems: Vec<GroupProblem>) -> Self {
+        let standing = node.standing();
+        let mut status = Self {
+            problems: standing.problems.clone(),
+            store: standing.serving.store,
+            ..Self::default()
+        };
+
+        match node.running() {
+            Ok(running) => status.describe_member(node, &running),
+            Err(cause) => (status.part, status.why) = (cause.part(), cause.to_string()),
+        }
+        // With a leader, or without Raft, the last finding about the quorum is outdated.
+        if status.member.as_ref().is_none_or(MemberStatus::is_led) {
+            let is_lost = |problem: &GroupProblem| matches!(problem, GroupProblem::LostDisks(_));
+            status.problems.retain(|problem| !is_lost(problem));
+        }
+        status.problems.extend(disk_problems);
+
+        if let Some(shared) = node.applied() {
+            let state = shared.current().state;
+            status.state_bytes = state.bytes() as u64;
+            if let Some(CommittedValue::LastBackup(at)) = state.get(&CommittedKey::LastBackup) {
+                status.last_backup_at = Some(at);
+            }
+        }
+        status
+    }
+
+    fn describe_member(&mut self, node: &LocalNode, running: &RunningRaft) {
+        let (profile, facts) = (&node.profile, running.facts());
+        self.part = RaftPart::Member;
+        self.member = Some(MemberStatus::of(running, &profile.settings));
+        if facts.is_stalled() {
+            self.store = StoreState::Stalled;
+        }
+
+        // For a node that stays alone, the stored address does not matter.
+        if !facts.is_alone() || profile.bootstrap.seeds.len() > 1 {
+            self.problems.extend(facts.address_change(&profile.address));
+        }
+        self.problems
+            .extend(find_running_evicted(node, running, &facts));
+    }
+}
+
+/// Returns `Evicted` if this node is evicted, or a node that has lately called it. Such a node keeps
+/// asking to join, so it is out only because the leader cannot connect to it.
+fn find_running_evicted(
+    node: &LocalNode,
+    running: &RunningRaft,
+    facts: &MemberFacts,
+) -> Option<GroupProblem> {
+    let callers = node.inspect(|it| it.foreign_nodes().callers(Instant::now(), None));
+
+    let mut addresses = Vec::new();
+    for evicted in running.shared.current().state.evicted_members() {
+        let mut members = facts.applied.members.nodes();
+        let is_out = members.all(|(_, member)| member.address != evicted.address);
+        if is_out && (evicted.id == facts.identity.id || callers.contains_key(&evicted.address)) {
+            addresses.push(evicted.address);
+        }
+    }
+    (!addresses.is_empty()).then_some(GroupProblem::Evicted(addresses))
 }
 
 #[cfg(test)]

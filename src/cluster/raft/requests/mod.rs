@@ -3,7 +3,8 @@
 //! Start with `propose.rs`. `outbox.rs` sends the proposals to the leader in batches.
 
 pub(super) mod outbox;
-pub(super) mod proposal_ids;
+mod proposal_ids;
 pub(super) mod propose;
-pub(super) mod read_batch;
+mod read_batch;
+pub(super) mod reads;
 pub(super) mod route;

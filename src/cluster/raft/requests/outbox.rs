@@ -33,10 +33,8 @@ use tokio::{
 use tokio_stream::StreamExt;
 use tonic::{Code, Request, Status};
 
-use crate::raft::{
-    group::{Group, RunningRaft},
-    requests::{propose::Attempt, route::Route},
-};
+use super::route::{Attempt, Route, Router};
+use crate::raft::node::{LocalNode, RunningRaft};
 
 /// Requests to the leader under way at the same time.
 const MAX_IN_FLIGHT: usize = 4;
@@ -68,47 +66,16 @@ const RETRY_ROUND_TRIPS: u32 = 4;
 const ROUND_TRIP_LIFETIME: Duration = Duration::from_secs(10);
 
 /// The proposals that wait, and how many requests are under way.
-#[derive(Default)]
-pub(crate) struct Outbox(Mutex<OutboxState>);
+pub(crate) struct Outbox {
+    node: Arc<LocalNode>,
+    router: Arc<Router>,
+    state: Mutex<OutboxState>,
+}
 
 /// What a caller keeps of its queued proposal.
 struct Receipt {
     number: u64,
     answer: oneshot::Receiver<Attempt>,
-}
-
-impl Outbox {
-    /// Queues a proposal without sending it. Fails with `Busy` if the queue is full.
-    fn enqueue(&self, command: Bytes, deadline: Instant) -> Result<Receipt, Attempt> {
-        let mut state = self.0.lock();
-        if state.waiting.len() >= WAITING {
-            return Err(Attempt::Busy);
-        }
-
-        let (result, answer) = oneshot::channel();
-        state.last_number += 1;
-        let number = state.last_number;
-        state.waiting.push_back(QueuedProposal {
-            number,
-            command,
-            deadline,
-            result,
-        });
-        Ok(Receipt { number, answer })
-    }
-
-    /// How long an attempt waits for the leader. As in TCP, it follows the round-trip time: with
-    /// a fixed timeout and slow disks, each attempt would be given up shortly before its commit.
-    pub(crate) fn retry_timeout(&self) -> Duration {
-        MIN_RETRY_TIMEOUT.max(self.0.lock().round_trip() * RETRY_ROUND_TRIPS)
-    }
-
-    /// Records how long a request took until its answer, its failure or its timeout.
-    fn record_round_trip(&self, took: Duration) {
-        let mut state = self.0.lock();
-        let estimate = took.max(state.round_trip() / 2);
-        state.last_round_trip = Some((estimate, Instant::now()));
-    }
 }
 
 #[derive(Default)]
@@ -137,6 +104,18 @@ struct QueuedProposal {
 }
 
 impl OutboxState {
+    /// As in TCP, the timeout follows the round-trip time: with a fixed one and slow disks, each
+    /// attempt would be given up shortly before its commit.
+    fn retry_timeout(&self) -> Duration {
+        MIN_RETRY_TIMEOUT.max(self.round_trip() * RETRY_ROUND_TRIPS)
+    }
+
+    /// Records how long a request took until its answer, its failure or its timeout.
+    fn record_round_trip(&mut self, took: Duration) {
+        let estimate = took.max(self.round_trip() / 2);
+        self.last_round_trip = Some((estimate, Instant::now()));
+    }
+
     /// The estimated round-trip time. Zero without a recent request.
     fn round_trip(&self) -> Duration {
         match self.last_round_trip {
@@ -216,20 +195,52 @@ impl OutboxState {
 }
 
 /// Counts one request as under way until it is dropped.
-struct InFlightGuard(Arc<Group>);
+struct InFlightGuard(Arc<Outbox>);
 
 impl Drop for InFlightGuard {
     fn drop(&mut self) {
-        self.0.outbox.0.lock().under_way -= 1;
+        self.0.state.lock().under_way -= 1;
     }
 }
 
-impl Group {
+impl Outbox {
+    pub(crate) fn new(node: Arc<LocalNode>, router: Arc<Router>) -> Self {
+        Self {
+            node,
+            router,
+            state: Mutex::default(),
+        }
+    }
+
+    /// Queues a proposal without sending it. Fails with `Busy` if the queue is full.
+    fn enqueue(&self, command: Bytes, deadline: Instant) -> Result<Receipt, Attempt> {
+        let mut state = self.state.lock();
+        if state.waiting.len() >= WAITING {
+            return Err(Attempt::Busy);
+        }
+
+        let (result, answer) = oneshot::channel();
+        state.last_number += 1;
+        let number = state.last_number;
+        state.waiting.push_back(QueuedProposal {
+            number,
+            command,
+            deadline,
+            result,
+        });
+        Ok(Receipt { number, answer })
+    }
+
+    /// How long an attempt waits for the leader.
+    pub(crate) fn retry_timeout(&self) -> Duration {
+        self.state.lock().retry_timeout()
+    }
+
     /// Queues a command for the next batch to the leader, and waits for the result, without
     /// retrying. Returns `Busy` if the queue is full. At the deadline it returns `Rejected` if the
     /// command was never sent, and otherwise `Unknown`.
-    pub(crate) async fn attempt(&self, command: &Bytes, deadline: Instant) -> Attempt {
-        let receipt = self.outbox.enqueue(command.clone(), deadline);
+    pub(crate) async fn attempt(self: &Arc<Self>, command: &Bytes, deadline: Instant) -> Attempt {
+        let receipt = self.enqueue(command.clone(), deadline);
         self.send_batch();
         self.wait_for_result(receipt, deadline).await
     }
@@ -265,7 +276,7 @@ impl Group {
 
     /// Removes a proposal that still waits. False if it was already sent.
     fn withdraw(&self, number: u64) -> bool {
-        let waiting = &mut self.outbox.0.lock().waiting;
+        let waiting = &mut self.state.lock().waiting;
         let index = waiting.binary_search_by_key(&number, |proposal| proposal.number);
         index.ok().and_then(|index| waiting.remove(index)).is_some()
     }
@@ -273,15 +284,15 @@ impl Group {
     /// Takes the next batch of waiting proposals, and spawns a task that sends it to the leader.
     /// Does nothing if no proposal waits, or if the batch should wait for more proposals or for
     /// earlier requests.
-    fn send_batch(&self) {
-        let state = match self.running() {
+    fn send_batch(self: &Arc<Self>) {
+        let state = match self.node.running() {
             Ok(running) => running.raft.metrics().borrow_watched().state,
             Err(_) => ServerState::Shutdown,
         };
-        let batch = self.outbox.0.lock().take_batch(Instant::now(), state);
+        let batch = self.state.lock().take_batch(Instant::now(), state);
         if let Some(batch) = batch {
-            let under_way = InFlightGuard(self.arc());
-            self.workers.spawn(self.arc().send(batch, under_way));
+            let under_way = InFlightGuard(self.clone());
+            self.node.workers.spawn(self.clone().send(batch, under_way));
         }
     }
 
@@ -300,7 +311,7 @@ impl Group {
 
         let sent = Instant::now();
         let result = self.propose_to_leader(commands, deadline).await;
-        self.outbox.record_round_trip(sent.elapsed());
+        self.state.lock().record_round_trip(sent.elapsed());
 
         // The next batch need not wait until this one is applied here.
         self.delay_next_batch(batch.len(), sent.elapsed());
@@ -324,17 +335,13 @@ impl Group {
 
     /// Under load, delays the request that follows one with `count` proposals, and spawns a task
     /// that sends it when the delay ends.
-    fn delay_next_batch(&self, count: usize, took: Duration) {
-        let until = self
-            .outbox
-            .0
-            .lock()
-            .start_linger(Instant::now(), count, took);
+    fn delay_next_batch(self: &Arc<Self>, count: usize, took: Duration) {
+        let until = self.state.lock().start_linger(Instant::now(), count, took);
         if let Some(until) = until {
-            let group = self.arc();
+            let outbox = self.clone();
             tokio::spawn(async move {
                 sleep_until(until).await;
-                group.send_batch();
+                outbox.send_batch();
             });
         }
     }
@@ -350,7 +357,7 @@ impl Group {
             return;
         };
         // After a timeout each caller checks for itself.
-        let _ = self.wait_until_applied(last, deadline).await;
+        let _ = self.node.wait_until_applied(last, deadline).await;
     }
 
     /// Proposes commands at the current leader, which may be this node. Returns one result for each
@@ -360,7 +367,7 @@ impl Group {
         commands: Vec<Bytes>,
         deadline: Instant,
     ) -> Result<Vec<Attempt>, Attempt> {
-        let Some(route) = self.route()? else {
+        let Some(route) = self.router.route()? else {
             return Err(Attempt::NotLeader(None));
         };
         let time_limit = deadline.saturating_duration_since(Instant::now());
@@ -378,10 +385,11 @@ impl Group {
         tracing::trace!(leader = %route.leader(), count, "sending a batch of proposals");
 
         let proposed = async {
-            if let Some(running) = self.running_as(route) {
+            if let Some(running) = self.router.running_as(route) {
                 return self.propose_as_leader(&running, commands, time_limit).await;
             }
-            self.suspect_leader_if_late(self.forward_to_leader(route, commands, time_limit))
+            self.router
+                .suspect_leader_if_late(self.forward_to_leader(route, commands, time_limit))
                 .await
         };
 
@@ -390,7 +398,7 @@ impl Group {
             attempts = proposed => attempts,
             // The old leader may be dead. The caller asks the new one, which knows whether the
             // proposals were applied.
-            () = self.route_replaced(Some(route)) => {
+            () = self.router.route_replaced(Some(route)) => {
                 Err(Attempt::Unknown("another member became the leader".into()))
             }
         }
@@ -405,6 +413,7 @@ impl Group {
         time_limit: Duration,
     ) -> Result<Vec<Attempt>, Attempt> {
         let mut client = self
+            .node
             .clients
             .get(&route.address)
             .map_err(|status| Attempt::Rejected(status.message().to_owned()))?;
@@ -429,12 +438,12 @@ impl Group {
     /// Decides whether a request that failed with `status` may have proposed anything. Drops the
     /// connection to the leader if it may be broken.
     fn handle_failed_request(&self, route: &Route, status: &Status) -> Attempt {
-        self.peers.connection_failed.notify_one();
+        self.node.peers.connection_failed.notify_one();
 
         // The TCP connection was refused, so the request was never sent. `NotLeader(None)` tells
         // the caller that nothing was proposed, and that no leader is known.
         if is_refused(status) {
-            self.clients.retain(|address| address != route.address);
+            self.node.clients.retain(|address| address != route.address);
             return Attempt::NotLeader(None);
         }
 
@@ -446,7 +455,7 @@ impl Group {
             return Attempt::NotLeader(None);
         }
 
-        self.clients.retain(|address| address != route.address);
+        self.node.clients.retain(|address| address != route.address);
         Attempt::Unknown(format!(
             "the request to the leader failed: {}",
             status.message()
@@ -457,14 +466,14 @@ impl Group {
     /// for each, in the same order. Rejects the commands that this release cannot decode, because
     /// such a log entry would stop Raft on this node.
     pub(crate) async fn propose_forwarded(
-        &self,
+        self: &Arc<Self>,
         running: &RunningRaft,
         commands: Vec<Bytes>,
         time_limit: Duration,
     ) -> Vec<Attempt> {
         // The outbox would pass them on, and two members that name each other would do so in a
         // circle.
-        let route = self.route().ok().flatten();
+        let route = self.router.route().ok().flatten();
         if route
             .as_ref()
             .is_none_or(|route| route.identity != running.identity)
@@ -479,7 +488,7 @@ impl Group {
         let mut receipts = Vec::with_capacity(commands.len());
         for command in commands {
             receipts.push(match decode_command(&command) {
-                Ok(_) => self.outbox.enqueue(command, deadline),
+                Ok(_) => self.enqueue(command, deadline),
                 Err(error) => Err(Attempt::Rejected(error.to_string())),
             });
         }
@@ -679,7 +688,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_request_lengthens_the_retry_timeout_only_for_a_while() {
-        let outbox = Outbox::default();
+        let mut outbox = OutboxState::default();
         outbox.record_round_trip(Duration::from_secs(1));
         assert_eq!(outbox.retry_timeout(), Duration::from_secs(4));
         outbox.record_round_trip(Duration::ZERO);

@@ -4,24 +4,57 @@
 //! so it searches for a route itself. A *relay* passes requests on for one hop only, so they never
 //! go round in a circle.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{fmt, pin::pin, sync::Arc, time::Duration};
 
 use compact_str::CompactString;
-use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use roster_model::Outcome;
+use tokio::{sync::watch, time::timeout};
 
 use crate::raft::{
-    error::NotRunning,
-    group::{Group, RunningRaft},
-    integrity::diagnosis::Check,
-    members::{bootstrap::NodeStatus, identity::MemberIdentity},
+    directory::identity::MemberIdentity,
+    error::{GroupError, NotRunning},
+    node::{LocalNode, RunningRaft},
+    supervisor::{LATE, MemberEvent},
 };
 
-/// A search that takes longer than this is hedged by another one.
-const SEARCH_HEDGE_DELAY: Duration = Duration::from_secs(1);
-/// The head start that a better source has over the next one. The leader is best, then come relays,
-/// and last comes a member that is only ahead.
-const HEAD_START: Duration = Duration::from_millis(350);
+/// Pause before the first retry. It doubles up to the longest. An election takes about a second.
+pub(super) const FIRST_PAUSE: Duration = Duration::from_millis(10);
+pub(super) const LONGEST_PAUSE: Duration = Duration::from_millis(100);
+/// Why a node rejects a request while it lacks committed changes.
+pub(super) const BEHIND: &str = "this node has not caught up yet";
+
+/// The result of sending a proposal, or another request, to the leader once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Attempt {
+    /// The log entry with this index was committed, and the leader applied it.
+    Committed(Outcome, u64),
+    /// The node that was asked does not lead. It may know the id of the leader. Nothing was
+    /// proposed.
+    NotLeader(Option<u64>),
+    /// The proposal may have been written to a log.
+    Unknown(String),
+    /// Nothing was proposed.
+    Rejected(String),
+    /// Nothing was proposed, because too many proposals are under way.
+    Busy,
+}
+
+impl From<NotRunning> for Attempt {
+    fn from(cause: NotRunning) -> Self {
+        Self::Rejected(cause.to_string())
+    }
+}
+
+impl fmt::Display for Attempt {
+    fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Attempt::Committed(..) => out.write_str("committed"),
+            Attempt::NotLeader(_) => out.write_str("no leader has a quorum"),
+            Attempt::Unknown(why) | Attempt::Rejected(why) => out.write_str(why),
+            Attempt::Busy => out.write_str("too many changes are under way"),
+        }
+    }
+}
 
 /// The member to which this node sends requests for the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,46 +77,41 @@ impl Route {
     }
 }
 
-/// A member from which a read replica can get committed data.
-pub(crate) enum Source {
-    /// The leader or a relay. `read_index` is what the leader had committed when the relay was
-    /// tried, and 0 for the leader, which tells that itself.
-    Led { route: Route, read_index: u64 },
-    /// A member that has applied more than this node, although it may have no leader.
-    Ahead {
-        identity: MemberIdentity,
-        address: CompactString,
-    },
+/// Knows the way to the leader.
+pub(crate) struct Router {
+    node: Arc<LocalNode>,
+    /// The route that the read replica has found, while it has one.
+    pub(crate) replica_route: watch::Sender<Option<Route>>,
 }
 
-/// The result of one request of a search.
-enum SearchStep {
-    /// The status of a member or seed, or of the leader that it has named.
-    Status {
-        asked: CompactString,
-        status: Box<NodeStatus>,
-    },
-    Found(Source),
-}
+impl Router {
+    pub(crate) fn new(node: Arc<LocalNode>) -> Self {
+        Self {
+            node,
+            replica_route: watch::Sender::default(),
+        }
+    }
 
-type SearchRequest<'a> = BoxFuture<'a, Option<SearchStep>>;
+    /// Whether this node fetches the entries of a leader, directly or through a relay.
+    pub(crate) fn is_read_replica(&self) -> bool {
+        self.replica_route.borrow().is_some()
+    }
 
-impl Group {
     /// The route to the leader that this node knows of, if any. That leader may be dead. The route
     /// of a read replica comes first, because Raft may have missed an election. Without one, fails
     /// with the reason if Raft does not run.
     pub(crate) fn route(&self) -> Result<Option<Route>, NotRunning> {
-        if let Some(route) = self.replica.route.borrow().clone() {
+        if let Some(route) = self.replica_route.borrow().clone() {
             return Ok(Some(route));
         }
 
-        let running = self.running()?;
-        Ok(running.leader().map(|(id, member)| Route {
+        let running = self.node.running()?;
+        Ok(running.leader().map(|(id, address)| Route {
             identity: MemberIdentity {
                 id,
                 ..running.identity
             },
-            address: member.address,
+            address,
             relays_to: None,
         }))
     }
@@ -98,7 +126,8 @@ impl Group {
 
     /// The running Raft, if `route` leads to this node itself.
     pub(crate) fn running_as(&self, route: &Route) -> Option<Arc<RunningRaft>> {
-        self.running()
+        self.node
+            .running()
             .ok()
             .filter(|running| running.identity == route.identity)
     }
@@ -106,12 +135,12 @@ impl Group {
     /// Returns when this node learns of another route than `known`, either from Raft or as a read
     /// replica. For `None`, returns when either of the two begins to use a new one.
     pub(crate) async fn route_replaced(&self, known: Option<&Route>) {
-        let mut routes = self.replica.route.subscribe();
+        let mut routes = self.replica_route.subscribe();
         let known = known.cloned().or_else(|| routes.borrow().clone());
         let is_other = |route: &Option<Route>| route.is_some() && *route != known;
 
         let elected = async {
-            match self.running() {
+            match self.node.running() {
                 Ok(running) if !self.is_read_replica() => {
                     let leader = known.as_ref().map(|route| route.identity.id);
                     running.wait_for_other_leader(leader).await;
@@ -129,132 +158,35 @@ impl Group {
         }
     }
 
-    /// Searches like [`Self::search_once`]. A search that began before an election may wait for a
-    /// silent node until its timeout, although the others know the new leader by then. So further
-    /// searches start meanwhile, and the first result counts.
-    pub(crate) async fn find_source(&self, group: Option<u128>) -> Option<Source> {
-        let mut searches = FuturesUnordered::new();
-        loop {
-            searches.push(self.search_once(group));
-            if let Ok(Some(found)) = timeout(SEARCH_HEDGE_DELAY, searches.next()).await {
-                return found;
-            }
+    /// Waits for a `request` to the leader, and begins to suspect that leader if it is late.
+    pub(crate) async fn suspect_leader_if_late<T>(&self, request: impl Future<Output = T>) -> T {
+        let mut request = pin!(request);
+        if let Ok(result) = timeout(LATE, &mut request).await {
+            return result;
         }
+
+        self.node.note(MemberEvent::LeaderSuspected);
+        request.await
     }
 
-    /// Asks members and seeds for the best source in the Raft group with the id `group`. If that id
-    /// is lost, trusts any node that accepts this one as a member. `None` if there is no source, or
-    /// the cluster version is too new. Then also records if nodes belong to another group.
-    async fn search_once(&self, group: Option<u128>) -> Option<Source> {
-        let members = self.runtime.members();
-        let mut addresses = BTreeSet::new();
-        addresses.extend(self.bootstrap.seeds.iter().cloned());
-        addresses.extend(members.iter().map(|one| one.peer.listed_address.clone()));
-        let mut requests = FuturesUnordered::new();
-        addresses.insert(self.address());
-        for address in addresses.iter().filter(|other| **other != self.address()) {
-            requests.push(self.request_status(address.clone(), address.clone()));
-        }
-
-        let mut foreign = Vec::new();
-        let mut has_quorum = false;
-        while let Some(step) = requests.next().await {
-            let (asked, other) = match step {
-                Some(SearchStep::Status { asked, status }) => (asked, *status),
-                Some(SearchStep::Found(source)) => return Some(source),
-                None => continue,
-            };
-            let Some(identity) = other.identity.or(other.offers_state_as) else {
-                continue;
-            };
-
-            let is_own_group = match group {
-                Some(group) => group == identity.group,
-                // The group id is lost. An open link shows that the node accepts this one.
-                None => members
-                    .iter()
-                    .any(|member| member.peer.listed_address == asked && member.linked),
-            };
-            if !is_own_group {
-                foreign.push(other);
-                continue;
-            }
-            has_quorum |= other.facts().is_some_and(|own| own.has_quorum);
-
-            // Raft may have failed here on an entry of a newer release. Then this check tells the
-            // server to stop this node.
-            self.check_binary(other.version).ok()?;
-
-            let has_leader = !other.is_leaderless && !other.leader.is_empty();
-            let leader = has_leader.then(|| CompactString::from(&other.leader));
-            if leader.as_ref() == Some(&other.address) {
-                let route = Route {
-                    identity,
-                    address: other.address,
-                    relays_to: None,
-                };
-                return Some(Source::Led {
-                    route,
-                    read_index: 0,
-                });
-            }
-
-            // The leader need not be a seed, and this node may not know it as a member yet.
-            if let Some(leader) = &leader
-                && addresses.insert(leader.clone())
-            {
-                requests.push(self.request_status(asked, leader.clone()));
-            }
-            requests.push(self.try_as_source(other).boxed());
-        }
-
-        // Without its own group id, this node cannot tell who is foreign. While Raft runs, the
-        // regular check does this.
-        if let Some(group) = group
-            && self.running().is_err()
-            && let Some(problem) = self.find_other_groups(group, has_quorum, &foreign)
-            && problem.stops_serving()
+    /// Builds `GroupError::Unavailable` with the reason `why`. If there is no leader and this
+    /// node's address differs from the one that the group has stored, says that too, because nobody
+    /// would guess that cause.
+    pub(crate) fn unavailable(&self, why: &str) -> GroupError {
+        if let Ok(running) = self.node.running()
+            && !running.is_led()
+            && let Some(cause) = running.facts().address_change(&self.node.profile.address)
         {
-            self.diagnosis.report(Check::OtherGroups, Some(problem));
+            return GroupError::Unavailable(format!("{why}: {cause}"));
         }
-        None
+        GroupError::Unavailable(why.to_owned())
     }
 
-    /// Asks the node at `address` for its status, because of the member or seed at `asked`.
-    fn request_status(&self, asked: CompactString, address: CompactString) -> SearchRequest<'_> {
-        Box::pin(async move {
-            let status = Box::new(self.ask(&address).await.ok()?);
-            Some(SearchStep::Status { asked, status })
-        })
-    }
-
-    /// Finds out whether a member that does not lead is a source: as a relay, or else because it is
-    /// ahead.
-    async fn try_as_source(&self, other: NodeStatus) -> Option<SearchStep> {
-        let identity = other.offers_state_as?;
-        let address = other.address;
-        let fallback_at = Instant::now() + HEAD_START * 3;
-
-        if !other.relays_to.is_empty() && other.relays_to != self.address() {
-            // A relay that is a read replica itself has no log to fetch entries from.
-            sleep(HEAD_START * (1 + u32::from(other.is_leaderless))).await;
-
-            // A member that hears the leader may still be unable to call it.
-            let route = Route {
-                identity,
-                address: address.clone(),
-                relays_to: Some(other.relays_to.into()),
-            };
-            if let Ok((read_index, _)) = self.request_read_index(&route).await {
-                return Some(SearchStep::Found(Source::Led { route, read_index }));
-            }
+    /// The error of a node that lacks committed changes. If Raft does not run here, it says why.
+    pub(crate) fn not_ready(&self) -> GroupError {
+        match self.node.running() {
+            Ok(_) => GroupError::Unavailable(BEHIND.into()),
+            Err(cause) => cause.into(),
         }
-
-        let applied = self.applied()?.checkpoint().last?;
-        if other.applied.last <= Some(applied) {
-            return None;
-        }
-        sleep_until(fallback_at).await;
-        Some(SearchStep::Found(Source::Ahead { identity, address }))
     }
 }

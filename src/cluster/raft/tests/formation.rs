@@ -6,7 +6,7 @@
 
 use stateright::{Checker, Model, Property};
 
-use crate::raft::members::formation::{
+use crate::raft::supervisor::formation::{
     Caller, Decision, EmptyNode, ForeignNode, GroupFacts, SeedState, may_act_as_member, must_yield,
     successor_id,
 };

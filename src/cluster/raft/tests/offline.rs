@@ -16,7 +16,7 @@ use roster_store::{Store, encode_snapshot, encryption::KeyRing, types::SnapshotM
 
 use crate::raft::{
     backups::offline::{OfflineError, recover, restore},
-    members::identity::{IdentityFile, MemberIdentityError},
+    directory::identity::{IdentityFile, MemberIdentityError},
 };
 
 const ADDRESS: &str = "127.0.0.1:8848";

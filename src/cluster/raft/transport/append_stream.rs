@@ -128,7 +128,7 @@ mod tests {
     use tokio::time::{sleep, sleep_until};
 
     use super::*;
-    use crate::raft::group::RaftSignals;
+    use crate::raft::transport::signals::RaftSignals;
     use roster_store::types::{Entry, LogId, Vote};
 
     /// When the requests of this schedule are sent. Each has a time in milliseconds, and a number of

@@ -49,14 +49,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::raft::{
-    elections::suspicion::LATE,
-    error::RaftFailure,
-    group::RaftSignals,
-    lifecycle::StopReason,
-    members::identity::MemberIdentity,
+    directory::identity::MemberIdentity,
+    supervisor::LATE,
     transport::{
         append_stream::{AppendStream, piggyback_commits},
         client_pool::ClientPool,
+        signals::RaftSignals,
     },
 };
 
@@ -439,8 +437,7 @@ impl MemberConnection {
             && status.code() == Code::DataLoss
             && matches!(off_thread(move || file.is_intact()).await, Ok(false))
         {
-            self.signals
-                .stop(StopReason::broken(RaftFailure::DamagedSnapshot));
+            self.signals.snapshot_damaged.notify_one();
         }
 
         // A member with another vote has not installed the snapshot.

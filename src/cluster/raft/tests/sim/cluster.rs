@@ -209,7 +209,9 @@ impl Cluster {
 
     /// The state that a running node shows.
     pub(super) fn applied_state(&self, node: usize) -> AppliedState {
-        let applied = self.machines[node].lock().with_group(Group::applied);
+        let applied = self.machines[node]
+            .lock()
+            .with_group(|group| group.node.applied());
         let applied = applied.expect("the node runs");
         applied.expect("the node has read its store").current()
     }

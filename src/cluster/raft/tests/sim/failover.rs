@@ -94,7 +94,7 @@ fn a_leader_that_rejects_only_one_follower_stays() {
 
         cluster.part(&[leader], &[follower]);
         let disconnected = cluster.machines[follower].lock().with_group(|group| {
-            for pool in [&group.clients, &*group.control] {
+            for pool in [&group.node.clients, &*group.node.control] {
                 pool.retain(|_| false);
             }
         });
@@ -227,7 +227,7 @@ fn a_follower_whose_disk_hangs_stays_current_and_stores_everything_later() {
 
     drop(hang);
     cluster.until("it no longer reads ahead", BOUND, |cluster| {
-        cluster.holds_at(follower, |group| !group.is_read_replica())
+        cluster.holds_at(follower, |group| !group.router.is_read_replica())
     });
     let shown = cluster.seen[follower].applied;
     for node in ALL {

@@ -15,7 +15,7 @@ use super::{
     requests::{Answer, Request},
 };
 use crate::raft::{
-    MemberChange, backups::offline::found_new_group, members::identity::IdentityFile,
+    MemberChange, backups::offline::found_new_group, directory::identity::IdentityFile,
 };
 
 const ALL: [usize; 3] = [0, 1, 2];

@@ -15,10 +15,7 @@ use roster_engine::serving::{Access, DataState, Fence, RaftFacts, ServingPolicy}
 use roster_model::{ClusterVersion, StoreState};
 
 use super::{machine::Machine, trace::Trace};
-use crate::raft::{
-    error::NotRunning,
-    group::{Group, RunningRaft},
-};
+use crate::raft::{error::NotRunning, group::Group, node::RunningRaft};
 
 /// What is visible of a node at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -85,11 +82,14 @@ fn observe(machine: &Machine) -> NodeState {
 }
 
 fn observe_running(machine: &Machine, group: &Group) -> NodeState {
-    let (facts, policy) = (group.diagnosis.facts(), group.runtime.policy());
+    let (facts, policy) = (
+        group.node.standing().serving.clone(),
+        group.node.runtime.policy(),
+    );
     check_fences(machine, &facts);
     check_policy(&machine.name, &facts, &policy);
 
-    let in_raft = match group.running() {
+    let in_raft = match group.node.running() {
         Ok(running) => observe_member(&running),
         Err(NotRunning::Starting) => NodeState {
             part: "starting",
@@ -106,7 +106,10 @@ fn observe_running(machine: &Machine, group: &Group) -> NodeState {
         fences: facts.fences.into_keys().collect(),
         serves: policy.persistent.is_served(),
         is_ready: policy.is_ready,
-        shown: group.applied().map_or(0, |shared| shared.current().index()),
+        shown: group
+            .node
+            .applied()
+            .map_or(0, |shared| shared.current().index()),
         ..in_raft
     }
 }

@@ -15,7 +15,7 @@ use super::{
     requests::{Answer, Request},
     sockets::Block,
 };
-use crate::raft::{GroupProblem, group::Group};
+use crate::raft::{Consensus, GroupProblem, group::Group};
 
 const BOUND: Duration = Duration::from_secs(40);
 /// Writes resume within this time, if a quorum is connected.

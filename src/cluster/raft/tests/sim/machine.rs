@@ -38,7 +38,7 @@ use super::{
 };
 use crate::{
     peer::{self, Peers},
-    raft::{Bootstrap, Group, RaftSettings, prepare_rejoin},
+    raft::{Bootstrap, Consensus, Group, RaftSettings, prepare_rejoin},
 };
 
 pub(super) const PORT: u16 = 8848;
@@ -184,7 +184,7 @@ impl Machine {
     /// with the real one, and a test would fail on a slow machine.
     pub(super) fn with_group<T>(&self, inspect: impl FnOnce(&Group) -> T) -> Option<T> {
         let group = self.group.upgrade()?;
-        let _simulated_time = group.workers.enter();
+        let _simulated_time = group.node.workers.enter();
         Some(inspect(&group))
     }
 
@@ -354,18 +354,18 @@ async fn run_distro(machine: Arc<Mutex<Machine>>, group: Arc<Group>, peers: Arc<
         _ => {}
     };
     let report = async {
-        let mut policies = group.runtime.policy_changes();
+        let mut policies = group.node.runtime.policy_changes();
         loop {
             group.measure_lag();
-            let report = Input::Health(group.runtime.health_report(group.health_report()));
-            group.runtime.handle(report).expect("not rejected");
+            let report = Input::Health(group.node.runtime.health_report(group.health_report()));
+            group.node.runtime.handle(report).expect("not rejected");
             let _ = timeout(Duration::from_millis(500), policies.changed()).await;
         }
     };
 
     tokio::join!(
         peers.clone().dial_over(connector(firewall)),
-        group.runtime.dispatch(deliver, std::future::pending()),
+        group.node.runtime.dispatch(deliver, std::future::pending()),
         report,
     );
 }

@@ -90,8 +90,9 @@ fn nodes_whose_disks_need_three_seconds_for_their_identity_become_members() {
         |cluster| {
             // The founding outlasts the usual wait for a leader, but nobody may give up on it.
             for (node, seen) in cluster.seen.iter().enumerate() {
-                let serves =
-                    cluster.holds_at(node, |group| group.runtime.policy().persistent.is_served());
+                let serves = cluster.holds_at(node, |group| {
+                    group.node.runtime.policy().persistent.is_served()
+                });
                 assert!(!serves || seen.leader.is_some(), "{seen:?}");
             }
             faults::is_whole(cluster, &[0, 1, 2])
@@ -145,7 +146,7 @@ fn a_joining_node_with_a_slow_disk_does_not_answer_before_it_has_data() {
     cluster.pass(Duration::from_secs(1));
     cluster.until("it answers", Duration::from_secs(60), |cluster| {
         cluster.holds_at(joining, |group| {
-            group.runtime.policy().persistent.is_served()
+            group.node.runtime.policy().persistent.is_served()
         })
     });
     cluster.pass(Duration::from_millis(10));

@@ -42,9 +42,10 @@ pub(super) fn assert_is_non_voter(cluster: &mut Cluster, node: usize, voters: us
     cluster.until("it serves as a non-voter", BOUND, |cluster| {
         cluster.holds_at(node, |group| {
             group
+                .node
                 .running()
-                .is_ok_and(|running| running.has_joined() && !running.is_voter())
-                && group.runtime.policy().persistent.is_served()
+                .is_ok_and(|running| running.facts().has_joined() && !running.facts().is_voter())
+                && group.node.runtime.policy().persistent.is_served()
         })
     });
     cluster.pass(Duration::from_secs(3));
@@ -183,7 +184,7 @@ fn a_change_of_the_members_waits_for_the_successor_of_a_dead_leader() {
     cluster.block(node, leader, Some(Block::Reset));
     cluster.machines[node]
         .lock()
-        .with_group(|group| group.clients.retain(|_| false));
+        .with_group(|group| group.node.clients.retain(|_| false));
 
     let answer = cluster.ask(node, Request::Members(promote));
     assert_eq!(answer, Some(Answer::Done));

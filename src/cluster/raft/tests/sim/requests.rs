@@ -90,9 +90,9 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
         }
         Request::Count(number) => {
             // The engine has no peers for Distro here, so only the persistent data counts.
-            match group.runtime.policy().persistent.check() {
+            match group.node.runtime.policy().persistent.check() {
                 Ok(()) => {
-                    let service = group.runtime.reader().views().find(&numbered(number));
+                    let service = group.node.runtime.reader().views().find(&numbered(number));
                     let count = service.map_or(0, |service| service.view().instances);
                     return Answer::Seen(Some(count as u64));
                 }
@@ -110,7 +110,7 @@ async fn answer_one(group: &Group, request: Request) -> Answer {
         },
         Request::Leave => {
             group.hand_over().await;
-            let left = group.runtime.handle(Input::Leave);
+            let left = group.node.runtime.handle(Input::Leave);
             left.map(drop).map_err(GroupError::from)
         }
     };
@@ -133,7 +133,7 @@ async fn amend(group: &Group, key: u16, version: u64) -> Result<(), GroupError> 
 }
 
 fn read(group: &Group, key: u16) -> Answer {
-    let Ok(running) = group.running() else {
+    let Ok(running) = group.node.running() else {
         return Answer::NotDone("no member".into());
     };
     let thing = running.shared.current().state.get(&committed_key(key));

@@ -59,10 +59,10 @@ fn a_new_cluster_has_its_version_before_a_node_is_ready() {
         Cluster::new(seed, size).until("all are ready", BOUND, |cluster| {
             let ready = (0..size).filter(|node| {
                 cluster.holds_at(*node, |group| {
-                    let Ok(running) = group.running() else {
+                    let Ok(running) = group.node.running() else {
                         return false;
                     };
-                    let serves = group.runtime.policy().persistent.is_served();
+                    let serves = group.node.runtime.policy().persistent.is_served();
                     assert!(!serves || running.shared.version() == OLD);
                     serves
                 })
@@ -163,7 +163,7 @@ fn an_old_binary_takes_no_part_after_the_raise() {
 
     let must_stop = |cluster: &Cluster, node: usize| {
         cluster.holds_at(node, |group| {
-            let exit = group.diagnosis.exit().get();
+            let exit = group.node.exit.get();
             matches!(exit, Some(crate::raft::GroupExit::BinaryTooOld(_)))
         })
     };
