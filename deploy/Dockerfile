@@ -50,7 +50,8 @@ VOLUME /var/lib/roster
 # HTTP, gRPC clients, other nodes.
 EXPOSE 8848 9848 9849
 STOPSIGNAL SIGTERM
-# Readiness does not depend on other nodes, so the failure of one node does not restart the others.
+# A serving node stays ready when its peers fail, even without a quorum, so one failure does not mark the other containers unhealthy.
+# A starting node is unready until it has joined and loaded its peers' data; see docs/reference/nacos-api.md#readiness-and-liveness.
 HEALTHCHECK --interval=5s --timeout=4s --start-period=120s --retries=6 CMD ["roster", "health", "--ready"]
 ENTRYPOINT ["roster"]
 CMD ["server"]
