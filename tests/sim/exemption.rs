@@ -25,6 +25,9 @@ pub enum Exemption {
     LeaseRanOut,
     /// The connection that published the instance was reset, and that of no other provider.
     LoneReset,
+    /// An SDK connected twice while its instance was missing. Its node saw a new registration and
+    /// no reconnect, so the end of the first connection left no lease.
+    ConnectedTwice,
     /// A proxy failed, but the reports of the other nodes may have taken more than 250 ms.
     LateOutageReport,
     /// A node without other members does not notice that clients left it during a pause.
@@ -43,8 +46,12 @@ pub enum Exemption {
     ImportDuringFault,
 
     // A dead instance is listed.
-    /// The client may have turned to a member that the node has lost, which adds a node lease.
+    /// Another member was out of reach during the lease. The client may have turned to it, which
+    /// adds up to a node lease.
     LeaseExtended,
+    /// No other member was out of reach during the lease, but less than a node lease ago the node
+    /// lost one, or a node resumed from a pause. The client may first have turned to that one.
+    MemberRecentlyLost,
     /// Another fault has delayed the start of the lease, or has stopped its clock.
     LeaseBeganLate,
     /// No majority can confirm the death of the owner.
@@ -70,9 +77,11 @@ pub enum Exemption {
     SilentTogether,
 
     // An older state follows a newer one.
-    /// No clock orders two writes: they reached two nodes over HTTP within the delay of a message,
-    /// or one reached a node that had started without the steady clock of the others.
+    /// No clock orders two writes that reached two nodes over HTTP within the delay of a message.
     ConcurrentWrites,
+    /// The older state came over a connection that was opened while the nodes had different steady
+    /// clocks, because one had begun to serve without reaching any other.
+    SteadyClockSplit,
     /// Another client publishes the same address.
     SharedAddress,
     /// A node has forgotten a removal, and now has another version of that removal.
@@ -83,6 +92,8 @@ pub enum Exemption {
     ClockNotReceived,
     /// The clocks are too far apart to be followed, or all who knew the fastest one are gone.
     ClockOutOfReach,
+    /// The subscriber's node has lost its disk, and all nodes that could tell it the time are down.
+    ClockForgotten,
     /// The subscriber moved faster than a message between its two nodes.
     SubscriberOvertook,
     /// The subscriber did not acknowledge pushes.
@@ -93,6 +104,9 @@ pub enum Exemption {
     // Others
     /// During a fault, the nodes may disagree on which of them probes an instance.
     ProberUnsettled,
+    /// All nodes have restarted since the last probe. The times of probes follow the hybrid clock,
+    /// which jumps then.
+    ProbesRescheduled,
     /// The cluster cannot converge, because a shrunk plan leaves a member down.
     MemberNeverReturns,
 }

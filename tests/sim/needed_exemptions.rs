@@ -49,6 +49,7 @@ controls! {
     ClockJumped => a_move_just_after_a_jump_of_the_clock,
     LeaseRanOut => a_provider_that_stays_behind_a_cut,
     LoneReset => the_reset_of_a_single_provider,
+    ConnectedTwice => a_provider_that_connects_twice_after_a_reset,
     LateOutageReport => a_failed_proxy_and_slow_links,
     SingleNodePaused => the_pause_of_a_single_node,
     NodeRestarted => a_restart_of_all_nodes_but_the_owner,
@@ -58,6 +59,7 @@ controls! {
     ImportReturned => imports_on_both_sides_of_a_cut,
     ImportDuringFault => the_loss_of_all_imports,
     LeaseExtended => a_member_that_falls_silent_during_a_lease,
+    MemberRecentlyLost => a_restart_of_a_member_before_a_lease,
     LeaseBeganLate => a_pause_during_a_lease,
     NoQuorum => a_provider_that_dies_with_most_nodes,
     CutOff => a_provider_that_has_crossed_a_cut,
@@ -70,14 +72,17 @@ controls! {
     SuspicionDamped => a_provider_that_keeps_freezing,
     SilentTogether => providers_that_freeze_together,
     ConcurrentWrites => writes_over_http_at_several_nodes,
+    SteadyClockSplit => a_registration_at_a_node_that_started_alone,
     SharedAddress => two_providers_of_one_address,
     ForgottenRemoval => a_forgotten_removal,
     ClockNotReceived => a_subscriber_that_crosses_a_cut,
     ClockOutOfReach => a_clock_that_is_days_ahead,
+    ClockForgotten => the_loss_of_a_disk_while_the_other_node_is_down,
     SubscriberOvertook => a_subscriber_that_is_faster_than_the_links,
     SubscriberMute => a_subscriber_that_never_acknowledges,
     EmptyListWithheld => a_subscriber_that_is_cut_off_from_its_provider,
     ProberUnsettled => a_removed_member_that_still_probes,
+    ProbesRescheduled => a_restart_of_the_only_prober,
     MemberNeverReturns => a_member_that_stays_down,
 }
 
@@ -234,6 +239,13 @@ fn the_reset_of_a_single_provider(seed: u64) -> Scene {
     Scene::new(seed, 3, &[Python]).fault(0, 0, Fault::ProxyRestart)
 }
 
+/// The reset removes the instance, so the next registration has no predecessor.
+fn a_provider_that_connects_twice_after_a_reset(seed: u64) -> Scene {
+    Scene::new(seed, 3, &[Python])
+        .act(0, 0, Act::ConnectTwice)
+        .fault(0, 0, Fault::ProxyRestart)
+}
+
 fn a_failed_proxy_and_slow_links(seed: u64) -> Scene {
     Scene::new(seed, 3, &[Python; 2])
         .slow_links()
@@ -285,6 +297,14 @@ fn a_member_that_falls_silent_during_a_lease(seed: u64) -> Scene {
         .crash(0, 60 * SECOND, 0)
         .act(0, 0, Act::Die)
         .pause(18 * SECOND, 42 * SECOND, 1)
+}
+
+/// The member is back before the lease of 10 s begins, but its loss counts for 32 s.
+fn a_restart_of_a_member_before_a_lease(seed: u64) -> Scene {
+    Scene::new(seed, 3, &[Java])
+        .crash(0, SECOND, 1)
+        .act(12 * SECOND, 0, Act::Move)
+        .act(12 * SECOND, 0, Act::Die)
 }
 
 fn a_pause_during_a_lease(seed: u64) -> Scene {
@@ -371,6 +391,19 @@ fn writes_over_http_at_several_nodes(seed: u64) -> Scene {
         .act(18_900 * MILLI, 0, publish(0))
 }
 
+/// The next host serves alone after 55 s. The provider passes through it, and changes its instance
+/// at the third host before the cut ends.
+fn a_registration_at_a_node_that_started_alone(seed: u64) -> Scene {
+    let scene = Scene::new(seed, 3, &[Rust]);
+    let set = 1 << scene.host(1);
+    scene
+        .fault(0, 95 * SECOND, Fault::Split { set })
+        .crash(0, SECOND, 1)
+        .act(60 * SECOND, 0, Act::Move)
+        .act(75 * SECOND, 0, Act::Move)
+        .act(90 * SECOND, 0, publish(0))
+}
+
 fn two_providers_of_one_address(seed: u64) -> Scene {
     let shared = Act::Publish {
         service: 0,
@@ -409,6 +442,17 @@ fn a_clock_that_is_days_ahead(seed: u64) -> Scene {
         .subscribe_and_move(0)
 }
 
+/// The node has followed the faster clock of the other one, whose disk still has that time.
+fn the_loss_of_a_disk_while_the_other_node_is_down(seed: u64) -> Scene {
+    let scene = Scene::new(seed, 2, &[Python]);
+    let (host, other) = (scene.host, scene.host(1));
+    scene
+        .with(|plan, _| plan.skews[other] = 600_000)
+        .act(0, 0, Act::Subscribe { service: 0 })
+        .crash(SECOND, 120 * SECOND, 1)
+        .fault(SECOND, (1 + seed) * SECOND, Fault::Wipe { host })
+}
+
 fn a_subscriber_that_is_faster_than_the_links(seed: u64) -> Scene {
     Scene::new(seed, 3, &[Go])
         .with(|plan, host| plan.skews[host] = 60_000)
@@ -440,6 +484,10 @@ fn a_removed_member_that_still_probes(seed: u64) -> Scene {
     let scene = Scene::new(seed, 3, &[Java]).split(30 * SECOND);
     let (host, notified) = (scene.host(1), false);
     scene.fault(2 * SECOND, 12 * SECOND, Fault::Away { host, notified })
+}
+
+fn a_restart_of_the_only_prober(seed: u64) -> Scene {
+    Scene::new(seed, 1, &[Java]).crash(seed * 300 * MILLI, 100 * MILLI, 0)
 }
 
 fn a_member_that_stays_down(seed: u64) -> Scene {

@@ -135,6 +135,8 @@ pub enum Act {
     Blip,
     /// Is asked to move: closes its connection, and registers again at the next host.
     Move,
+    /// After its next lost connection it registers, closes the new connection, and opens another.
+    ConnectTwice,
     /// Stops acknowledging pushes, or starts again.
     Mute(bool),
     /// An HTTP client sends each request to any node, or always to the same one.

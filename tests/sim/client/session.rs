@@ -128,6 +128,7 @@ impl Client {
                 }
             }
             Act::Mute(mute) => self.answers = (!mute).then(|| self.answers.unwrap_or(now)),
+            Act::ConnectTwice => self.connects_twice = true,
             Act::Roam(roams) => self.roams = *roams,
             Act::Freeze(lasts) => self.frozen_until = now + lasts,
             Act::Quit | Act::Die | Act::Begin | Act::Blip | Act::Move | Act::KeepUpdating => {}

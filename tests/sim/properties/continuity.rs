@@ -153,9 +153,12 @@ fn follow(
         && entry.revision < claim.revision
     {
         let connection = world.oracle.connections.get(&entry.client);
-        let is_concurrent = are_concurrent(world, client, [entry.revision, claim.revision])
-            || connection.is_some_and(|connection| connection.is_clock_split);
-        if !world.try_exemptions(&[(Exemption::ConcurrentWrites, is_concurrent)]) {
+        let is_concurrent = are_concurrent(world, client, [entry.revision, claim.revision]);
+        let is_clock_split = connection.is_some_and(|connection| connection.is_clock_split);
+        if !world.try_exemptions(&[
+            (Exemption::ConcurrentWrites, is_concurrent),
+            (Exemption::SteadyClockSplit, is_clock_split),
+        ]) {
             return Err("never-back");
         }
     }
@@ -314,7 +317,9 @@ fn expiry_after_close(
     };
     let claims = &world.properties.continuity.claims;
     let (lease, exemption) = match reason {
-        CloseReason::StreamEnded if claims.iter().any(was_missing) => (0, Exemption::LoneReset),
+        CloseReason::StreamEnded if claims.iter().any(was_missing) => {
+            (0, Exemption::ConnectedTwice)
+        }
         CloseReason::ProxiedTransportBroke if world.oracle.outage_providers < 2 => {
             (0, Exemption::LoneReset)
         }

@@ -172,19 +172,16 @@ pub fn overdue_after_connection(
             Exemption::LostMessages,
             world.plan.wild && before(hold.until),
         ),
-        // An owner that was paused is itself missed, until it is in sync with the others again.
-        (
-            Exemption::LeaseExtended,
-            was_paused && before(end + RECOVERY),
-        ),
         (
             Exemption::LeaseExtended,
             missed_member && hold.length > 0 && before(hold.until.min(recovered) + kind.lease()),
         ),
         // The client may first turn to a member that was lost shortly before its lease began.
         (
-            Exemption::LeaseExtended,
-            hold.length > 0 && before(last_loss.min(hold.until) + WorstCase::NodeLost.bound(kind)),
+            Exemption::MemberRecentlyLost,
+            !missed_member
+                && hold.length > 0
+                && before(last_loss.min(hold.until) + WorstCase::NodeLost.bound(kind)),
         ),
         (
             Exemption::LeaseBeganLate,

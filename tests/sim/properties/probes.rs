@@ -29,8 +29,10 @@ pub fn probed(world: &mut World, host: usize, port: u16) {
     };
     // The times of probes follow the hybrid clock, which jumps when all nodes have restarted.
     let have_all_restarted = world.oracle.began.iter().all(|began| *began > before);
-    let is_unsettled = have_all_restarted || !nodes_agree(world);
-    let exemptions = [(Exemption::ProberUnsettled, is_unsettled)];
+    let exemptions = [
+        (Exemption::ProberUnsettled, !nodes_agree(world)),
+        (Exemption::ProbesRescheduled, have_all_restarted),
+    ];
     // Nodes count whole milliseconds.
     if now - before + SLACK + MILLI < INTERVAL && !world.try_exemptions(&exemptions) {
         let pause = (now - before) as f64 / SECOND as f64;

@@ -57,10 +57,8 @@ pub fn dropped(
             .is_some_and(|trouble| oracle.began[to] + trouble > now);
 
     if !world.try_exemptions(&[
-        (
-            Exemption::ClockOutOfReach,
-            has_forgotten || !can_follow(world, held),
-        ),
+        (Exemption::ClockOutOfReach, !can_follow(world, held)),
+        (Exemption::ClockForgotten, has_forgotten),
         (Exemption::SubscriberOvertook, is_overtaking),
         (Exemption::ClockJumped, has_jumped),
         (
