@@ -31,6 +31,9 @@ pub(super) const FAULTS: Scenario = Scenario { module: "sim" };
 pub(super) const PAIRS: Scenario = Scenario {
     module: "sim::pairs",
 };
+pub(super) const PACKET_LOSS: Scenario = Scenario {
+    module: "sim::packet_loss",
+};
 
 impl Scenario {
     /// The command that prints all events of a seed.
@@ -91,8 +94,9 @@ impl Scenario {
         ran
     }
 
-    /// Runs seeds. Prints the end of each failed run, and the command that repeats it.
-    pub(super) fn hold(self, seeds: RangeInclusive<u64>) {
+    /// Runs seeds. Prints the end of each failed run, and the command that repeats it. Returns
+    /// what each run has printed after "held: ".
+    pub(super) fn hold(self, seeds: RangeInclusive<u64>) -> Vec<String> {
         let ran = self.run_all(seeds);
         let failed: Vec<&Ran> = ran.iter().filter(|ran| !ran.held).collect();
         for Ran { seed, says, .. } in &failed {
@@ -114,6 +118,11 @@ impl Scenario {
             "of {} seeds these fail: {failed:?}",
             ran.len()
         );
+
+        let lines = ran.iter().flat_map(|ran| ran.says.lines());
+        lines
+            .filter_map(|line| Some(line.split_once("held: ")?.1.to_owned()))
+            .collect()
     }
 
     /// Runs a seed twice. It must hold, with the same events.

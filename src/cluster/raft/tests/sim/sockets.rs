@@ -14,14 +14,16 @@ use hyper::Uri;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf},
     sync::mpsc,
     time::timeout,
 };
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::either::Either;
 use tonic::transport::Channel;
 use turmoil::net::{TcpListener, TcpStream};
 
+use super::lossy_tcp::PacketLoss;
 use crate::peer::{AddressError, PeerConnector, PeerDialer, Peers};
 
 /// Distance between the main port and the cluster port.
@@ -67,6 +69,7 @@ struct FirewallState {
     rules: BTreeMap<String, Block>,
     /// The tasks that wait for a dropped packet.
     waiting: Vec<Waker>,
+    loss: Option<PacketLoss>,
 }
 
 impl Firewall {
@@ -78,6 +81,11 @@ impl Firewall {
             None => state.rules.remove(&to),
         };
         state.waiting.drain(..).for_each(Waker::wake);
+    }
+
+    /// Subjects the connections that are opened from now on to `loss`, in both directions.
+    pub(super) fn set_loss(&self, loss: PacketLoss) {
+        self.0.lock().loss = Some(loss);
     }
 
     /// Ready when packets to a machine pass, or with the error `reset` if they are answered by one.
@@ -99,15 +107,18 @@ impl Firewall {
     }
 }
 
+/// A socket of the simulated network, or a pipe to one that loses packets.
+type Socket = Either<TcpStream, DuplexStream>;
+
 /// A connection that this machine has opened through its firewall.
 struct FilteredStream {
-    stream: TcpStream,
+    stream: Socket,
     firewall: Firewall,
     to: String,
 }
 
 impl FilteredStream {
-    fn poll_pass(&mut self, context: &Context<'_>) -> Poll<io::Result<Pin<&mut TcpStream>>> {
+    fn poll_pass(&mut self, context: &Context<'_>) -> Poll<io::Result<Pin<&mut Socket>>> {
         let reset = io::ErrorKind::ConnectionReset;
         ready!(self.firewall.poll_pass(context, &self.to, reset))?;
         Poll::Ready(Ok(Pin::new(&mut self.stream)))
@@ -166,7 +177,12 @@ async fn dial(firewall: Firewall, target: Uri) -> io::Result<TokioIo<FilteredStr
         let refused = io::ErrorKind::ConnectionRefused;
         std::future::poll_fn(|context| firewall.poll_pass(context, &to, refused)).await?;
         let authority = target.authority().map(ToString::to_string);
-        TcpStream::connect(authority.unwrap_or_default()).await
+        let authority = authority.unwrap_or_default();
+        let loss = firewall.0.lock().loss.clone();
+        match loss {
+            None => TcpStream::connect(authority).await.map(Either::Left),
+            Some(loss) => loss.connect(authority).await.map(Either::Right),
+        }
     };
 
     // The connector of the product has the same timeout.
