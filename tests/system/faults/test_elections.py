@@ -53,22 +53,15 @@ def terms(nodes):
     return [json.loads(node.get("/roster/v1/cluster"))["raft"]["term"] for node in nodes]
 
 
-def keeps_leader_under_packet_loss(nodes):
-    before = terms(nodes)
-
+@injection.changes_firewall
+def test_packet_loss_deposes_no_leader_and_writes_work_afterwards(nodes):
+    # Random loss can outlast Raft's election timeout, so one run cannot judge the terms.
+    # src/cluster/raft/tests/sim/packet_loss.rs limits the rate of such elections.
     lossy = [injection.unreachable(node, [PEER], percent=30) for node in nodes]
     with injection.together(*lossy):
         keep_publishing(nodes, LOSS_SECONDS)
 
     wait_until_writable(nodes)
-    return terms(nodes) == before
-
-
-@injection.changes_firewall
-def test_packet_loss_rarely_causes_an_election(nodes):
-    # In about one run of 50, both followers miss all heartbeats until Raft's election timeout.
-    assert keeps_leader_under_packet_loss(nodes) or keeps_leader_under_packet_loss(nodes)
-
     for node in nodes:
         assert DEPOSITION not in (node.directory / "stderr").read_text()
 
