@@ -117,7 +117,9 @@ fn the_parts_of_raft_use_only_those_below_them_and_the_supervisor_does_no_io() {
 
         if layer == "supervisor" {
             for call in [
-                ".await",
+                ".await;",
+                ".await?",
+                "async ",
                 "Instant::now",
                 ".elapsed()",
                 "fs::",
