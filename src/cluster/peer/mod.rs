@@ -58,7 +58,7 @@ pub const MESSAGE_BYTES: usize = 64 * 1024 * 1024;
 /// How often a silent connection gets a ping.
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// A connection is dead if no byte has arrived for this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(6);
 /// The timeout of a ping must not end a connection: on a slow link the ping waits behind other
 /// bytes.
 const PING_TIMEOUT: Duration = Duration::from_secs(3_600);

@@ -14,10 +14,11 @@ use roster_store::types::{RaftMember, RaftMembership, RaftMetrics};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::error::{MemberChangeError, WriteError};
-use crate::raft::node::RunningRaft;
+use crate::{peer::IDLE_TIMEOUT, raft::node::RunningRaft};
 
-/// How long a quorum may take to commit a new membership.
-const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a quorum may take to commit a new membership. After a short outage of the network, the
+/// leader must first notice that its connections are dead, and open new ones.
+const COMMIT_TIMEOUT: Duration = IDLE_TIMEOUT.saturating_add(Duration::from_secs(2));
 /// Pause before a step is tried again.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Initial members have ids below 1000. A node that joins gets 1000 plus the index of a log entry,
