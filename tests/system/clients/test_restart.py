@@ -42,7 +42,7 @@ def publishers(pair):
 def check_comes_back(pair, version, old_connections):
     """The publisher registers again by itself, and the watcher gets the next change."""
     # The node restores the instance from its journal, so the list alone does not show that the SDK
-    # is back. An update before that can be lost: findings/java-redo-overwrites-an-update.sh.
+    # is back. The Java SDK's redo can overwrite an update that is made before that.
     if not pair.publisher_sdk.http:
         what = f"{pair.publisher.name} to register again"
         wait_until(lambda: publishers(pair) - old_connections, BACK, what)

@@ -45,7 +45,7 @@ class GoSdk(Sdk, GoProgram):
 class NodeSdk(Sdk, NodeProgram):
     def argv(self, directory):
         # Otherwise a config client may talk to the node of another test that runs at the same time.
-        # See findings/node-config-clients-share-a-server.sh.
+        # See docs/reference/clients.md#known-behavior.
         return ["env", "NODE_CLUSTER_CLIENT_PORT=0", *super().argv(directory)]
 
 

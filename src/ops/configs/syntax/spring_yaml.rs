@@ -162,7 +162,7 @@ mod tests {
     use crate::configs::syntax::check;
 
     // The source of both tables is `YamlPropertySourceLoader` of Spring Boot 2.7.18 with SnakeYAML
-    // 1.30, on OpenJDK 17. `findings/spring-rejects-valid-yaml.sh` shows how to run it.
+    // 1.30, on OpenJDK 17. A file counts as valid if its `load` throws no exception.
     //
     // Known differences: Spring loads `a: !!timestamp 2020-01-01`, which our parser rejects.
     // It does not load `a: <<`, `a: ._`, `a: &x.y 1` or a custom tag on a collection.
