@@ -1,4 +1,4 @@
-//! The audit trail: who changed what on this node. An accepted change also takes a short form of
+//! The audit log: who changed what on this node. An accepted change also takes a short form of
 //! its entry into the Raft log, see [`AuditEntry::to_replicated`].
 //!
 //! The entries are lines of JSON in two files in the data directory. When the newer file is full,
@@ -93,7 +93,7 @@ pub struct AuditEntry {
     /// What was there before, as far as it changed. Null if that is unknown. Its members are
     /// unstable.
     pub before: Value,
-    /// What was there afterwards, as far as it changed, in the same form.
+    /// What was there afterward, as far as it changed, in the same form.
     pub after: Value,
     /// The outcome as an HTTP status. With 504 it is unknown whether the change was made.
     pub status: u16,
@@ -368,7 +368,7 @@ impl AuditFilter {
     }
 }
 
-/// The audit trail of a node.
+/// The audit log of a node.
 pub struct AuditTrail {
     files: Arc<AuditFiles>,
     queue: WriteQueue<EncodedEntries>,
@@ -376,7 +376,7 @@ pub struct AuditTrail {
 }
 
 impl AuditTrail {
-    /// Creates the audit trail whose files are in the data directory `dir`, and starts the thread
+    /// Creates the audit log whose files are in the data directory `dir`, and starts the thread
     /// that writes them. No file is opened yet. Fails if the system cannot start another thread.
     pub fn start(dir: &Path, meter: &Meter) -> io::Result<Arc<Self>> {
         Self::start_with_limits(dir, FILE_BYTES, QUEUE_LIMITS, meter)
@@ -469,7 +469,7 @@ impl Sink<EncodedEntries> for AuditSink {
     fn write(&mut self, entries: EncodedEntries, progress: &WriteProgress) -> io::Result<()> {
         let appended = self.files.append(&entries.lines, progress);
         if let Err(error) = &appended {
-            tracing::error!(%error, "cannot write the audit trail; changes are missing there");
+            tracing::error!(%error, "cannot write the audit log; changes are missing there");
         }
         appended
     }
@@ -477,7 +477,7 @@ impl Sink<EncodedEntries> for AuditSink {
     fn write_gap(&mut self, missing: u64, progress: &WriteProgress) -> io::Result<()> {
         let gap = AuditEntry::gap(self.clock.now().wall, missing);
         self.files.append(&encode_lines(&mut [gap])?, progress)?;
-        tracing::error!(missing, "entries are missing in the audit trail");
+        tracing::error!(missing, "entries are missing in the audit log");
         Ok(())
     }
 }

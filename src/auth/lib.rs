@@ -1,4 +1,4 @@
-//! Authentication, authorization and the audit trail.
+//! Authentication, authorization and the audit log.
 //!
 //! Follow a request that publishes a config. The API passes its token to
 //! [`Authorizer::authenticate`], which verifies it and returns the sender as a [`Principal`].
@@ -6,7 +6,7 @@
 //! compares that with the user's current permissions. A rejection is recorded for operators.
 //! Otherwise the decoded request is wrapped in [`Authorized`]; handlers read and write only with
 //! such a proof. Finally a [`Writer`] commits the change through Raft, and writes it to the audit
-//! trail. Start in `permission_check.rs` and `writer.rs`.
+//! log. Start in `permission_check.rs` and `writer.rs`.
 //!
 //! - `password.rs` and `token.rs`: password hashes and JWTs. `first_admin.rs` creates the first
 //!   user, and `admin_reset.rs` replaces a lost password.
@@ -176,7 +176,7 @@ pub struct IssuedToken {
     pub lifetime: u64,
 }
 
-/// How often rejections are written to the audit trail.
+/// How often rejections are written to the audit log.
 const AUDIT_PAUSE: Duration = Duration::from_secs(60);
 
 /// The token for users that are unknown while permissions are not needed. Nacos has the same one.
@@ -791,7 +791,7 @@ impl Authorizer {
         ))
     }
 
-    /// Writes the number of rejected requests of each kind to the audit trail, once a minute.
+    /// Writes the number of rejected requests of each kind to the audit log, once a minute.
     /// Writes nothing unless authentication is enforced. Never returns.
     pub async fn audit_rejections(&self) {
         loop {

@@ -46,7 +46,7 @@ pub struct Rejection {
     pub last: Millis,
     last_tick: Tick,
     logged_at: Tick,
-    /// How many of them are in the audit trail.
+    /// How many of them are in the audit log.
     audited_count: u64,
 }
 
@@ -187,7 +187,7 @@ impl RejectionTable {
 
 impl Rejections {
     /// Counts a rejected request together with equal earlier ones, for operators and the audit
-    /// trail. Logs it the first time, and then at most once a minute. The new rejections of a
+    /// log. Logs it the first time, and then at most once a minute. The new rejections of a
     /// caller that has filled the table are not logged at first, unless they are guesses.
     pub(super) fn note(&self, new: Rejection) {
         let key = (
@@ -220,7 +220,7 @@ impl Rejections {
         }
     }
 
-    /// Returns the rejections that are not in the audit trail yet, each with its count since the
+    /// Returns the rejections that are not in the audit log yet, each with its count since the
     /// last call, and marks them as audited.
     pub(super) fn take_unaudited(&self) -> Vec<Rejection> {
         let mut unaudited = Vec::new();

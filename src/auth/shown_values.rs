@@ -1,6 +1,6 @@
 //! Persistent values as plans and audit entries show them, before and after a change.
 //!
-//! The audit trail is not encrypted, so each kind lists the fields that are safe to show. Not even
+//! The audit log is not encrypted, so each kind lists the fields that are safe to show. Not even
 //! the MD5 of a config is: it would let a reader test guesses of a password in it.
 
 use std::collections::BTreeMap;
@@ -206,7 +206,7 @@ pub(crate) fn audited_value(
     Some(shown)
 }
 
-/// The members that the audit trail leaves out.
+/// The members that the audit log leaves out.
 const SECRET_MEMBERS: [&str; 3] = ["pwd", "password", "headers"];
 
 /// Whether a parameter of a Nacos request has members inside its text, and one may be a secret.

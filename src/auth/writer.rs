@@ -68,7 +68,7 @@ impl WriteScheduler {
 
 /// Makes the persistent changes of one request. Clones belong to the same request.
 ///
-/// Each audited change gets an entry in this node's audit trail, and a replicated record if it is
+/// Each audited change gets an entry in this node's audit log, and a replicated record if it is
 /// accepted. All of them have the id of the request, and so do the config versions that it writes.
 #[derive(Clone)]
 pub struct Writer(Arc<WriteRequest>);
@@ -96,7 +96,7 @@ struct RequestAudit {
 }
 
 impl Writer {
-    /// Begins a request of `principal`, whose changes go to `log`. The audit trail shows `agent` as
+    /// Begins a request of `principal`, whose changes go to `log`. The audit log shows `agent` as
     /// the client software, and `params`, a JSON object, without its members `pwd`, `password` and
     /// `headers`.
     pub fn new(

@@ -56,8 +56,9 @@ pub struct ChaosArgs {
     // Unlike other commands, this one ignores ROSTER_SERVER: nobody must test a cluster by
     // accident.
     /// Test a running cluster instead of a local one: the main addresses of all its nodes,
-    /// separated by commas. https://HOST:PORT uses TLS, and ROSTER_LOGIN has the login. Without
-    /// --stop nothing is broken: you kill the nodes, and the command reports what it notices
+    /// separated by commas. https://HOST:PORT uses TLS, and ROSTER_LOGIN has the credentials.
+    /// Without --stop nothing is broken: you kill the nodes, and the command reports what it
+    /// notices
     #[arg(long, value_name = "HOST:PORT", value_delimiter = ',')]
     #[arg(conflicts_with_all = ["nodes", "non_voters", "schedule", "previous"])]
     pub(crate) server: Vec<ServerAddress>,

@@ -80,7 +80,7 @@ pub(super) struct AuditArgs {
     target: ApiArgs,
 }
 
-/// Runs `roster audit`: prints the matching entries of the audit trail.
+/// Runs `roster audit`: prints the matching entries of the audit log.
 pub(super) async fn run(args: AuditArgs) -> anyhow::Result<ExitCode> {
     let target = if !args.service.is_empty() {
         format!("naming/{}", args.service)

@@ -81,7 +81,7 @@ pub(super) enum ClusterCommand {
     },
     /// Enable the new release's features after an upgrade.
     ///
-    /// All nodes must run the new release. You cannot roll back afterwards.
+    /// All nodes must run the new release. You cannot roll back afterward.
     FinishUpgrade {
         #[command(flatten)]
         target: ApiArgs,

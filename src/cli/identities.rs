@@ -26,7 +26,7 @@ pub(super) enum IdentityCommand {
     },
     /// Unblock a revoked single sign-on identity.
     ///
-    /// The identity needs a new token afterwards.
+    /// The identity needs a new token afterward.
     Restore {
         /// ISSUER#SUBJECT, or the subject alone.
         identity: String,

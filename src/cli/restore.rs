@@ -135,7 +135,7 @@ impl RestoreNamespaceArgs {
                 .option("--operation", "restoreNamespace")
                 .option("-n", &self.namespace);
             hints.push(format!(
-                "only configs can be reverted; the audit trail has the previous state of the other \
+                "only configs can be reverted; the audit log has the previous state of the other \
                  values: {audit}"
             ));
         }

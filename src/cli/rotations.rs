@@ -80,7 +80,7 @@ pub(super) async fn extend(
     target.report(&answer, &printable(&done))
 }
 
-/// Ends the old passwords of a user at once.
+/// Revokes a user's old passwords.
 pub(super) async fn finish(
     name: &str,
     plan: &PlanArgs,

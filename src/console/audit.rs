@@ -1,4 +1,4 @@
-//! The audit trail: who changed what.
+//! The audit log: who changed what.
 
 use askama::Template;
 use roster_model::Millis;
@@ -132,7 +132,7 @@ fn filtered_namespace(context: &PageContext) -> &str {
 }
 
 /// `GET /console/audit?target=&user=&operation=&onlyNamespace=&within=&startAt=&endAt=&until=`: one
-/// page of the matching entries of the audit trail. The namespace of the other pages is no filter
+/// page of the matching entries of the audit log. The namespace of the other pages is no filter
 /// here, because it would hide the changes of users and members.
 pub(super) async fn show(context: &PageContext) -> PageResult {
     let within = context.param("within");

@@ -32,7 +32,7 @@ use crate::{
 };
 
 /// Headers of the browser that the API uses: for its protection against other sites, and for the
-/// audit trail.
+/// audit log.
 const PASSED_ON: [HeaderName; 2] = [header::HOST, header::USER_AGENT];
 
 /// The cookie with the language that the visitor chose.

@@ -1,4 +1,4 @@
-//! Describes each kind of persistent change, for permissions, quotas, the audit trail and plans.
+//! Describes each kind of persistent change, for permissions, quotas, the audit log and plans.
 //!
 //! The matches in this file have no catch-all arm, so a new kind does not compile until it is
 //! described here.
@@ -17,12 +17,12 @@ use crate::acl::{AccessTarget, Protected};
 pub struct Description {
     /// The resource against which permissions are checked.
     pub target: AccessTarget,
-    /// The namespace whose quota applies, and under which the audit trail lists the change.
+    /// The namespace whose quota applies, and under which the audit log lists the change.
     pub namespace: Option<CompactString>,
     /// The keys of the values that the change names. It may affect others too: deleting a user
     /// also removes its roles.
     pub keys: Vec<CommittedKey>,
-    /// What the audit trail adds to the [subject](Self::subject), if the key does not say enough.
+    /// What the audit log adds to the [subject](Self::subject), if the key does not say enough.
     detail: String,
     /// Whether applications make this change all the time. It is then audited only if its request
     /// is.
@@ -227,7 +227,7 @@ impl Description {
         })
     }
 
-    /// Names what changes in the audit trail, such as `public:DEFAULT_GROUP:naming/orders
+    /// Names what changes in the audit log, such as `public:DEFAULT_GROUP:naming/orders
     /// 10.0.0.1:80` or `role dev of user bob`.
     pub fn subject(&self) -> String {
         let target = &self.target;

@@ -433,7 +433,7 @@ pub enum AccessOperation {
         /// When the replaced password ends.
         until: Millis,
     },
-    /// Sets another end for the old passwords of a user. Those that have expired stay so.
+    /// Changes the expiry of a user's old passwords. Those that have expired stay so.
     ExtendRotation {
         /// The name of the user.
         name: CompactString,
@@ -442,7 +442,7 @@ pub enum AccessOperation {
         /// When the old passwords end.
         until: Millis,
     },
-    /// Ends the old passwords of a user at once.
+    /// Revokes a user's old passwords.
     FinishRotation(CompactString),
     /// Removes a user with its roles, if it exists.
     DeleteUser(CompactString),

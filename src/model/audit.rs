@@ -1,4 +1,4 @@
-//! The replicated part of the audit trail.
+//! The replicated part of the audit log.
 //!
 //! A request that is audited sends an [`AuditedRequest`] in the log entry of its change. If the
 //! entry changes the state, the state machine keeps that as an [`AuditRecord`]. So a change and its

@@ -90,7 +90,7 @@ pub struct ChangedBy {
     /// The reason for the change. May be empty.
     #[serde(skip_serializing_if = "str::is_empty")]
     pub message: CompactString,
-    /// The id of the request in the audit trail. All changes of one request have the same id.
+    /// The id of the request in the audit log. All changes of one request have the same id.
     /// `None` for what a migration has copied.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub request_id: Option<u64>,

@@ -110,7 +110,7 @@ impl Config {
 pub struct RolloutOperation {
     /// The id of the rollout.
     pub id: u64,
-    /// One of its configs. It names the namespace, and stands for all in the audit trail.
+    /// One of its configs. It names the namespace, and stands for all in the audit log.
     pub key: ConfigKey,
     /// What happens to the rollout.
     pub action: RolloutAction,

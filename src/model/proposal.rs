@@ -84,7 +84,7 @@ pub struct Command {
 }
 
 impl Command {
-    /// A change with a record of `request` in the audit trail of all nodes.
+    /// A change with a record of `request` in the audit log of all nodes.
     pub fn audited(mut change: Proposal, mut request: AuditedRequest) -> Self {
         // Applications publish configs all the time, so these entries stay short. The state machine
         // takes the name from the change, and the config history has the attributes.

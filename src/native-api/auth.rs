@@ -1,4 +1,4 @@
-//! Roster's own operations on access: rejections, the audit trail, logins, logouts, and the key for
+//! Roster's own operations on access: rejections, the audit log, logins, logouts, and the key for
 //! tokens.
 
 use base64::{Engine, prelude::BASE64_STANDARD};

@@ -154,7 +154,7 @@ pub(crate) async fn remove(
         return Err(ApiError::not_found(ErrorCode::NamespaceNotFound).with("namespace", id));
     }
 
-    // Each service and each permission is a change of its own, so the plan and the audit trail show
+    // Each service and each permission is a change of its own, so the plan and the audit log show
     // it.
     let service_count = proposals.len();
     proposals.extend(permission_removals);

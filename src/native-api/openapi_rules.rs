@@ -37,7 +37,7 @@ const SYNONYMS: [(&str, &str); 15] = [
 /// The durations that OAuth defines, in seconds.
 const OAUTH_DURATIONS: [&str; 2] = ["expiresIn", "interval"];
 
-/// A number where all other ids are texts. The files of the audit trail store it under this name.
+/// A number where all other ids are texts. The files of the audit log store it under this name.
 const STORED_ID: (&str, &str) = ("NodeAuditEntry", "id");
 
 /// Where a name is used.

@@ -1084,7 +1084,7 @@ pub(crate) async fn site(context: &Context, name: &str) -> ApiResult<()> {
         .suggesting(nearest(name, &sites)))
 }
 
-/// For a search in the audit trail that has found nothing. With strict handling, fails if its
+/// For a search in the audit log that has found nothing. With strict handling, fails if its
 /// filter names something that does not exist. Only for admins.
 pub(crate) async fn audit_filter(context: &Context, filter: &AuditFilter) -> ApiResult<()> {
     if !is_strict(context) {

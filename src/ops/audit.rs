@@ -1,4 +1,4 @@
-//! Reads the audit trail of the cluster, which has two sources.
+//! Reads the audit log of the cluster, which has two sources.
 //!
 //! Each node has *entries* for the requests that it got, with all details. The Raft state has a
 //! short *record* of each accepted change. A record stands in for an entry that no node returns, so
@@ -24,7 +24,7 @@ use crate::{Gathered, Ops, OpsError, blocking::run_blocking};
 /// A report has at most so many gaps, the newest.
 const MAX_GAPS: usize = 20;
 
-/// Entries from the audit trail of the cluster.
+/// Entries from the audit log of the cluster.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditReport {
@@ -48,7 +48,7 @@ pub struct AuditReport {
     pub gaps: Vec<AuditGap>,
 }
 
-/// An entry in the audit trail, with its node.
+/// An entry in the audit log, with its node.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct NodeAuditEntry {
@@ -84,7 +84,7 @@ impl NodeAuditEntry {
     }
 }
 
-/// A part of the audit trail that is missing.
+/// A part of the audit log that is missing.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct AuditGap {
@@ -361,7 +361,7 @@ impl Ops {
             .map_err(|_| OpsError::Search)
     }
 
-    /// Reads the entries that match the filter from this node's audit trail on disk.
+    /// Reads the entries that match the filter from this node's audit log on disk.
     pub(super) async fn local_audit_trail(
         &self,
         filter: AuditFilter,
@@ -371,7 +371,7 @@ impl Ops {
             .audit
             .read(self.connections.runtime().clock().now().wall, filter)
             .await;
-        entries.map_err(|error| OpsError::Read("the audit trail", error))
+        entries.map_err(|error| OpsError::Read("the audit log", error))
     }
 }
 

@@ -14,6 +14,6 @@ pub static LIST_ORIGINS: Endpoint<OriginListParams, OriginList> =
 pub static CHECK_MIGRATION: Endpoint<MigrationRequest, SourceInventory> =
     Endpoint::post("/roster/v1/migration/check");
 
-/// Reads the audit trail of the cluster.
+/// Reads the audit log of the cluster.
 pub static LIST_AUDIT_ENTRIES: Endpoint<AuditParams, AuditReport> =
     Endpoint::get("/roster/v1/access/audit");

@@ -329,7 +329,7 @@ impl Operator for OperatorService {
         }))
     }
 
-    /// Returns the matching entries of this node's audit trail, as many as fit into one response.
+    /// Returns the matching entries of this node's audit log, as many as fit into one response.
     async fn audit(
         &self,
         request: Request<proto::AuditRequest>,

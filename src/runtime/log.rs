@@ -69,7 +69,7 @@ const LOGGERS: [(&str, &str); 10] = [
 /// Crates that log many details that are only useful for their authors.
 const NOISY_CRATES: [&str; 3] = ["kube", "openraft", "sled"];
 
-/// The target of the events that repeat the audit trail. They have the parameters of requests, so
+/// The target of the events that repeat the audit log. They have the parameters of requests, so
 /// no level turns them on, but only a filter that names this target.
 pub const AUDIT_TARGET: &str = "audit";
 

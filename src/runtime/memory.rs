@@ -27,7 +27,7 @@ impl MemoryLimit {
     }
 
     /// The lowest safe limit for a node whose persistent data has `state_bytes`. `roster doctor`
-    /// and the alert warn below it. `docs/design/load.md` has the measurements.
+    /// and the alert warn below it. `docs/design/load.md` has the reasons.
     ///
     /// Peaks come faster than any scrape, so there must be room for them in advance: for a burst of
     /// writes or of clients, and for the second copy of the data that a snapshot or an export makes.

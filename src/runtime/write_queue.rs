@@ -1,5 +1,5 @@
 //! A bounded queue with its own writer thread, so that nobody waits without end for a disk or a
-//! pipe that hangs. The log, the audit trail and the flight recorder each have one.
+//! pipe that hangs. The log, the audit log and the flight recorder each have one.
 //!
 //! A producer first appends its record, and then waits until the record is within the capacity of
 //! the queue. So a slow writer slows the producers down in their order, and loses nothing. The
@@ -45,7 +45,7 @@ static WRITERS: Mutex<Vec<Weak<WriteProgress>>> = Mutex::new(Vec::new());
 pub enum QueueKind {
     /// Lines of the log.
     Log,
-    /// Entries of the audit trail.
+    /// Entries of the audit log.
     Audit,
     /// Events of the flight recorder.
     Events,

@@ -200,7 +200,7 @@ pub struct PasswordRequest {
     pub keep_old_millis: Option<Millis>,
 }
 
-/// Sets another end for the old passwords of a user.
+/// Changes the expiry of a user's old passwords.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "camelCase")]
 pub struct ExtendRotationRequest {

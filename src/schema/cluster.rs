@@ -61,7 +61,7 @@ pub enum MemberRole {
     NonVoter,
 }
 
-/// Whether a member counts towards a quorum.
+/// Whether a member counts toward a quorum.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum MemberSuffrage {

@@ -171,7 +171,7 @@ pub struct ChangeAuthor {
     pub author: CompactString,
     /// The reason for the change.
     pub message: CompactString,
-    /// Identifies the request, also in the audit trail. All versions that one request has written
+    /// Identifies the request, also in the audit log. All versions that one request has written
     /// have the same id.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub request_id: Option<u64>,

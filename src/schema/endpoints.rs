@@ -305,11 +305,11 @@ pub static SET_PASSWORD: Endpoint<PasswordRequest, ChangeResponse> =
 pub static LIST_ROTATIONS: Endpoint<NoInput, RotationList> =
     Endpoint::get("/roster/v1/access/rotations");
 
-/// Sets another end for the old passwords of a user.
+/// Changes the expiry of a user's old passwords.
 pub static EXTEND_ROTATION: Endpoint<ExtendRotationRequest, ChangeResponse> =
     Endpoint::post("/roster/v1/access/rotations");
 
-/// Ends the old passwords of a user at once.
+/// Revokes a user's old passwords.
 pub static FINISH_ROTATION: Endpoint<FinishRotationParams, ChangeResponse> =
     Endpoint::delete("/roster/v1/access/rotations");
 

@@ -83,8 +83,8 @@ pub enum ErrorCode {
     CrossSiteRequest,
     /// The old password is missing or wrong.
     OldPasswordWrong,
-    /// The `user` has logged in with a password that a rotation has replaced. Such a login cannot
-    /// change accounts or the cluster.
+    /// The `user` has logged in with a password that a rotation has replaced. An old password
+    /// cannot change accounts or the cluster.
     NewPasswordRequired,
     /// The `user` has no old password that is still valid.
     RotationNotFound,
@@ -178,7 +178,8 @@ pub enum ErrorCode {
     MergeConflict,
     /// A declarative write would undo what the `author` has done to the `config`.
     ApplyConflict,
-    /// The `author` has changed the `config` during its gray release `gray`, which lacks that.
+    /// The `author` has changed the `config` during its gray release `gray`, which does not have
+    /// that change.
     PromoteConflict,
     /// The `rollout` is not running in the `namespace`.
     RolloutNotFound,

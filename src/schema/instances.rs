@@ -309,7 +309,7 @@ pub struct OverrideRequest {
 pub struct OverrideResponse {
     /// The values before.
     pub old_values: OverridableValues,
-    /// The values afterwards. Null if the instance has gone meanwhile.
+    /// The values afterward. Null if the instance has gone meanwhile.
     pub new_values: Option<OverridableValues>,
 }
 

@@ -306,7 +306,7 @@ queries! {
             param("action", "r", "`r` to read, `w` to change, `rw` for both.").required();
     }
 
-    /// Filters the audit trail.
+    /// Filters the audit log.
     struct AuditParams {
         target: QueryText = param("target", "orders", "A part of what was changed.");
         user: QueryText = param("user", "bob", "Name of a user. `*` is a wildcard.");

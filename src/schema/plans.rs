@@ -243,7 +243,7 @@ pub struct FieldChange {
     pub name: String,
     /// Its value now.
     pub old_value: String,
-    /// Its value afterwards.
+    /// Its value afterward.
     pub new_value: String,
 }
 
@@ -302,7 +302,7 @@ pub struct ServiceImpact {
     pub service: ServiceName,
     /// The number of instances that clients can call now.
     pub available_before: usize,
-    /// The same number afterwards.
+    /// The same number afterward.
     pub available_after: usize,
     /// Its subscribers. Null if they were not counted.
     pub affected_subscribers: Option<AffectedClients>,

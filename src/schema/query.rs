@@ -34,7 +34,7 @@ pub struct QueryParam {
     pub kind: QueryParamKind,
     /// Whether each request must have the parameter.
     pub required: bool,
-    /// Whether the value must stay out of the audit trail.
+    /// Whether the value must stay out of the audit log.
     pub is_secret: bool,
     /// A valid value, which the OpenAPI description and its test use.
     pub example: &'static str,
@@ -59,7 +59,7 @@ pub(crate) const fn param(
 }
 
 impl QueryParam {
-    /// Keeps the value out of the audit trail.
+    /// Keeps the value out of the audit log.
     pub(crate) const fn secret(self) -> Self {
         Self {
             is_secret: true,

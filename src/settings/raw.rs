@@ -235,7 +235,7 @@ settings! {
     oidc_ca_file: OptionalSetting<PathBuf> = OptionalSetting(None);
 
     [Some("Cluster")]
-    /// With join: join as a non-voter, which serves clients but does not count towards the quorum
+    /// With join: join as a non-voter, which serves clients but does not count toward the quorum
     /// [default: false]
     #[arg(num_args = 0..=1, default_missing_value = "true")]
     non_voter: bool = false;

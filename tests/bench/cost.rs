@@ -120,13 +120,13 @@ fn memory_of_audit_records(records: u64, users: u64) -> i64 {
 }
 
 /// Each user keeps some audit records for long. So where users come and go, their number in the
-/// audit trail still grows when the number of records has reached its limit.
+/// audit log still grows when the number of records has reached its limit.
 #[test]
 fn one_more_user_in_the_audit_trail_takes_little_memory() {
     let records = 2_000;
     let added = memory_of_audit_records(records, records) - memory_of_audit_records(records, 1);
 
     let bytes_per_user = added / records as i64;
-    println!("bytes for each user in the audit trail: {bytes_per_user}");
+    println!("bytes for each user in the audit log: {bytes_per_user}");
     assert!(bytes_per_user < 512, "{bytes_per_user} bytes");
 }

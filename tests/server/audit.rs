@@ -1,4 +1,4 @@
-//! The filters of the audit trail, and what somebody on call may see without being an admin.
+//! The filters of the audit log, and what somebody on call may see without being an admin.
 
 use serde_json::{Value, json};
 

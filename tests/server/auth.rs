@@ -372,7 +372,7 @@ async fn a_token_from_before_permissions_were_needed_stays_valid() {
     node.stop().await;
 }
 
-/// The entries of the audit trail that match `query`, newest first.
+/// The entries of the audit log that match `query`, newest first.
 async fn audit_trail(node: &Node, admin: &str, query: &str) -> Vec<Value> {
     let answer = read(node, &format!("/roster/v1/access/audit?{query}"), admin).await;
     serde_json::from_value(parsed(&answer)["changes"].take()).expect("a list")

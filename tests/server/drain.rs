@@ -86,7 +86,7 @@ async fn a_drained_instance_returns_when_it_is_registered_again_or_shown_again()
     let trail = node.ok("GET", drains).await;
     assert!(
         trail.contains(r#""enabled":false"#),
-        "the audit trail shows what changed: {trail}"
+        "the audit log shows what changed: {trail}"
     );
     node.stop().await;
 }

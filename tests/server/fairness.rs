@@ -463,7 +463,7 @@ async fn guesses_at_a_password_are_audited_among_many_failed_logins() {
     }
 
     skip_time(Duration::from_secs(61)).await;
-    eventually("the guesses are in the audit trail", async || {
+    eventually("the guesses are in the audit log", async || {
         let trail = read(
             &node,
             "/roster/v1/access/audit?operation=login&target=tenant",

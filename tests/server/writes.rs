@@ -441,7 +441,7 @@ async fn each_write_has_its_audit_entries_its_records_and_its_requester() {
         }
     }
 
-    // The history of a config names the request of the audit trail.
+    // The history of a config names the request of the audit log.
     let restore = "/roster/v1/access/audit?operation=restoreNamespace";
     let restore = list(&node, &admin, restore, "changes").await;
     let history = "/roster/v1/configs/versions?namespace=old&group=g&dataId=c";

@@ -19,7 +19,7 @@ const ACCEPTED: [(&str, &str); 5] = [
     ("publishConfig", "public:g:config/over-http"),
 ];
 
-/// Waits for an answer of the audit trail that meets a condition.
+/// Waits for an answer of the audit log that meets a condition.
 async fn trail(node: &Node, query: &str, holds: impl Fn(&Value) -> bool) -> Value {
     let target = format!("/roster/v1/access/audit?{query}");
     until(&target, DEADLINE, async || {

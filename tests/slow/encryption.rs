@@ -272,7 +272,7 @@ async fn store_secrets(node: &NodeProcess) -> Secrets {
     write_snapshot(node).await;
     publish_with_retries(node, "db", &current).await;
 
-    // The audit trail gets these writes by other paths.
+    // The audit log gets these writes by other paths.
     let native =
         json!({"group": "g", "dataId": "db", "content": former, "expectedMd5": md5_of(&current)});
     node.ok_with("POST", "/roster/v1/configs/content", &native.to_string())

@@ -169,7 +169,7 @@ async fn changes_name_their_author_and_both_values_on_all_nodes() {
         assert!(!succeeded && said.contains(error), "{said}");
     }
 
-    // The audit trail has the changes and the rejections.
+    // The audit log has the changes and the rejections.
     says(one, "instance drain orders 127.0.0.5:80 --undo", &[]).await;
 
     let entries = [

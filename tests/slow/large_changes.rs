@@ -1,4 +1,4 @@
-//! An apply with more changes than the audit trail keeps.
+//! An apply with more changes than the audit log keeps.
 
 use std::fs;
 

@@ -144,7 +144,7 @@ pub mod operator_server {
             >,
             tonic::Status,
         >;
-        /// What the audit trail of the called node has.
+        /// What the audit log of the called node has.
         async fn audit(
             &self,
             request: tonic::Request<

@@ -1,4 +1,4 @@
-//! The context of a request, from authentication to the audit trail. Handlers of all APIs authorize
+//! The context of a request, from authentication to the audit log. Handlers of all APIs authorize
 //! and write through it.
 
 use std::sync::{

@@ -50,7 +50,7 @@ impl RouteTable {
         self.iter().filter(move |route| route.operation == id)
     }
 
-    /// The parameters of an operation that the audit trail may record. All its routes count,
+    /// The parameters of an operation that the audit log may record. All its routes count,
     /// because they accept each other's spellings.
     pub(crate) fn recorded_names(&self, id: OperationId) -> &[String] {
         match self.recorded_names.get(id.name()) {
@@ -285,10 +285,10 @@ pub struct Param {
     pub only: &'static [ApiVersion],
     /// Whether another value than the example changes the schema of the response.
     pub reshapes: bool,
-    /// Whether the value must stay out of the audit trail. That includes the text of a config,
+    /// Whether the value must stay out of the audit log. That includes the text of a config,
     /// which may contain passwords, and its MD5, which lets somebody test guesses of them.
     pub is_secret: bool,
-    /// An older name that handlers also read, so that the audit trail must record it.
+    /// An older name that handlers also read, so that the audit log must record it.
     pub alias: Option<&'static str>,
 }
 
@@ -330,7 +330,7 @@ impl Param {
         }
     }
 
-    /// Keeps the value out of the audit trail.
+    /// Keeps the value out of the audit log.
     pub(crate) const fn secret(self) -> Self {
         Self {
             is_secret: true,

@@ -144,7 +144,7 @@ fn timeout_response(native_language: Option<Language>) -> Response {
         .response(language)
 }
 
-/// Authenticates a request, reads its parameters, runs its handler, and writes the audit trail.
+/// Authenticates a request, reads its parameters, runs its handler, and writes the audit log.
 /// Public pages skip all of this but their handler.
 async fn serve(api: &Arc<Api>, route: &'static Route, request: Request) -> Response {
     let format = match route.handler {

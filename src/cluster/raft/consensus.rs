@@ -86,7 +86,7 @@ pub trait Consensus: Send + Sync {
 
     /// Changes the members. Returns the id of the member that was added, removed, promoted, demoted
     /// or made the leader, or the cluster version after [`MemberChange::FinishUpgrade`]. After
-    /// `Ok`, the audit trail of all nodes has the `request` for the change, if there is one.
+    /// `Ok`, the audit log of all nodes has the `request` for the change, if there is one.
     async fn change_members(
         &self,
         _change: MemberChange,

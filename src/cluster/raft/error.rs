@@ -54,7 +54,7 @@ pub enum GroupError {
 }
 
 impl GroupError {
-    /// The HTTP status, in responses and in the audit trail.
+    /// The HTTP status, in responses and in the audit log.
     pub fn status(&self) -> StatusCode {
         match self {
             Self::Rejected(NodeError::Registry(_) | NodeError::TooLong(_)) | Self::Conflict(_) => {

@@ -107,7 +107,7 @@ macro_rules! operations {
                 match self { $(Self::$id => $need,)* }
             }
 
-            /// Whether the audit trail has it: changes by people and tools, but not what clients do
+            /// Whether the audit log has it: changes by people and tools, but not what clients do
             /// all the time.
             pub const fn is_audited(self) -> bool {
                 match self { $(Self::$id => is_given!($($audited)?),)* }
@@ -457,9 +457,9 @@ operations! {
     SetPassword "setPassword" OwnAccount, Audited;
     /// Lists the old passwords that rotations keep valid, with the clients that still use them.
     ListRotations "listRotations" Admin;
-    /// Sets another end for the old passwords of a user.
+    /// Changes the expiry of a user's old passwords.
     ExtendRotation "extendRotation" Admin, Audited;
-    /// Ends the old passwords of a user at once.
+    /// Revokes a user's old passwords.
     FinishRotation "finishRotation" Admin, Audited;
     /// Deletes a user, with its roles.
     DeleteUser "deleteUser" Admin, Audited;
@@ -490,7 +490,7 @@ operations! {
     HasPermission "hasPermission" Admin;
     /// Lists which requests were rejected.
     ListRejections "listRejections" Admin;
-    /// Lists the changes in the audit trail.
+    /// Lists the changes in the audit log.
     ListAuditEntries "listAuditEntries" Admin;
     /// Sets another key for tokens.
     ChangeTokenKey "changeTokenKey" Admin, Audited;

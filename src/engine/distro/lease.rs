@@ -1,4 +1,4 @@
-//! When the lease of a publication ends. `docs/development/distro.md` explains the five rules:
+//! When the lease of a publication ends. `docs/design/distro.md` explains the five rules:
 //!
 //! 1. The cause and the SDK give the length. Later news of the client may only raise the end.
 //! 2. The clock stands while this node is paused or no node serves ([`LeaseTime`]).

@@ -4,7 +4,7 @@
 //! A publication is what one client publishes for one service. It has a version, and an owner,
 //! which is the only node that changes it. This module keeps a record with that metadata for each
 //! publication. The instances stay in the registry, and are read when they are sent.
-//! `docs/development/distro.md` specifies the protocol: read it first.
+//! `docs/design/distro.md` specifies the protocol: read it first.
 //!
 //! An older state never replaces a newer one. Publications of a dead node stay until their lease
 //! ends. Anti-entropy compares digests with the owner every few seconds, and resends only what

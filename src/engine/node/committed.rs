@@ -83,7 +83,7 @@ impl Node {
                 CommittedChange::Put(CommittedValue::Origin(origin)) => {
                     self.put_origin(now, *origin);
                 }
-                // The audit trail reads these from the state machine.
+                // The audit log reads these from the state machine.
                 CommittedChange::Put(CommittedValue::AuditRecord(_))
                 | CommittedChange::Gone(CommittedKey::AuditRecord(_)) => {}
                 change => {

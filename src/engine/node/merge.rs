@@ -1,7 +1,7 @@
 //! The merge rule of Distro: what a node does with the state of a publication that another node has
 //! sent.
 //!
-//! The newer version wins, with seven exceptions. `docs/development/distro.md` numbers and explains
+//! The newer version wins, with seven exceptions. `docs/design/distro.md` numbers and explains
 //! them, and `node/tests/merge.rs` has a scenario for each. Those that need only the record are in
 //! `Distro::compare_state`.
 

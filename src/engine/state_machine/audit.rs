@@ -1,4 +1,4 @@
-//! Keeps the records of accepted changes, for the audit trail.
+//! Keeps the records of accepted changes, for the audit log.
 //!
 //! Administrative records have their own room, so no change of a service or a config can push them
 //! out. In a full room, the user with the most records loses one: the oldest of its longest

@@ -1,4 +1,4 @@
-## Entries of the audit trail
+## Entries of the audit log
 
 audit-rejected-repeatedly = rejected { $count } times: { $asked }
 audit-rejected = rejected: { $asked }

@@ -31,7 +31,7 @@ origins = Migration and sites
 problems = Problems
 namespaces = Namespaces
 users = Users
-audit = Audit trail
+audit = Audit log
 milliseconds = { $count } ms
 seconds = { $count } s
 minutes = { $count } min
@@ -193,7 +193,7 @@ no-selection = No instance is selected
 result = Result
 affected-subscribers = Subscribers that get a new list
 ready-before = Available instances now
-ready-after = Available instances afterwards
+ready-after = Available instances afterward
 no-subscribers = No client subscribes to this service.
 client = Client
 application = Application
@@ -496,7 +496,7 @@ sure-switch = Change configurations in Roster from now on? Roster then copies ea
 finish = Finish the migration
 sure-finish = Finish the migration? Roster then no longer uses Nacos.
 abort = Go back to Nacos
-sure-abort = Abort the migration? Nothing is mirrored afterwards.
+sure-abort = Abort the migration? Nothing is mirrored afterward.
 no-origins = Nothing is imported
 about-origins = Migrate from a running Nacos without downtime, or link another Roster cluster as a standby site.
 link = Link
@@ -515,7 +515,7 @@ step-move = Move the applications
 step-switch = Switch the configurations
 step-finish = Finish
 
-## Namespaces, users and the audit trail
+## Namespaces, users and the audit log
 
 new-namespace = New namespace
 rename = Rename

@@ -199,9 +199,9 @@ gray-stopped = { $who } stopped the gray release { $gray } of { $name }.
 possible-cause = Possible cause: { $what } A client on the same host received it, and the first instance was lost { $delay } later.
 config-changed-since = { $text } It has been changed again since.
 
-## What the audit trail lacks
+## What the audit log lacks
 
-audit-node-removed = The node { $node } was removed or replaced, so its audit trail before { $time } is incomplete. Successful changes were kept, but denied requests may be missing.
+audit-node-removed = The node { $node } was removed or replaced, so its audit log before { $time } is incomplete. Successful changes were kept, but denied requests may be missing.
 audit-entries-trimmed = The node { $node } has dropped old entries of its busiest users, up to { $time }.
 audit-records-trimmed = Records of successful changes before { $time } were dropped. Those changes are only listed if their node still has its own entry.
 audit-records-unavailable = This node does not have the replicated records of successful changes, so only entries from the nodes that responded are listed. Ask another node.

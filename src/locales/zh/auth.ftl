@@ -1,4 +1,4 @@
-## Entries of the audit trail
+## Entries of the audit log
 
 audit-rejected-repeatedly = 被拒绝 { $count } 次：{ $asked }
 audit-rejected = 被拒绝：{ $asked }

@@ -515,7 +515,7 @@ step-move = 迁移应用
 step-switch = 切换配置
 step-finish = 完成
 
-## Namespaces, users and the audit trail
+## Namespaces, users and the audit log
 
 new-namespace = 新建命名空间
 rename = 重命名

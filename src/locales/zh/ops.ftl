@@ -199,7 +199,7 @@ gray-stopped = { $who } 停止了 { $name } 的灰度版本 { $gray }。
 possible-cause = 可能的原因：{ $what }同一主机上的客户端收到了该变更，{ $delay }后实例开始丢失。
 config-changed-since = { $text }此后它已被再次修改。
 
-## What the audit trail lacks
+## What the audit log lacks
 
 audit-node-removed = 节点 { $node } 已被移除或替换。它在 { $time } 之前的日志可能只剩下已生效变更的记录。
 audit-entries-trimmed = 节点 { $node } 已丢弃操作最多的用户在 { $time } 之前的部分旧日志。

@@ -1,5 +1,5 @@
 //! Imports, copies and removes several configs. All of them are checked before the first is
-//! changed. Each is one proposal, and one entry in the audit trail.
+//! changed. Each is one proposal, and one entry in the audit log.
 
 use std::collections::BTreeSet;
 

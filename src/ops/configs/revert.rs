@@ -1,5 +1,5 @@
 //! Finds what one request did to configs, and decides how to revert each change. Each version
-//! and each removal in the history has the id of its request. The audit trail names the changes
+//! and each removal in the history has the id of its request. The audit log names the changes
 //! that the history has dropped. So a revert can miss a change only if both have lost it.
 
 use std::collections::BTreeMap;
@@ -57,7 +57,7 @@ pub enum SkipReason {
     ChangedSince(CompactString),
     /// The history has dropped the version before the request.
     HistoryTrimmed,
-    /// Only the audit trail still has the change.
+    /// Only the audit log still has the change.
     ChangeDropped,
 }
 
@@ -152,7 +152,7 @@ struct RequestChange<'a> {
     is_removal: bool,
     /// The revision of the request's first write to the config, if the history has that.
     first_revision: Option<u64>,
-    /// Whether the audit trail says that the request has changed the config.
+    /// Whether the audit log says that the request has changed the config.
     is_audited: bool,
     /// What the request did to the record of the last apply.
     applied: Option<AppliedChange>,
@@ -338,7 +338,7 @@ fn changed_config(request: &AuditedRequest) -> Option<ConfigKey> {
     ConfigKey::new(namespace, group, data_id).ok()
 }
 
-/// Whether the audit trail may have dropped some of the `records` of a request. They belong to one
+/// Whether the audit log may have dropped some of the `records` of a request. They belong to one
 /// series, which loses its oldest record first.
 fn may_miss_records(state: &State, records: &[AuditRecord]) -> bool {
     records.first().is_none_or(|first| {
@@ -480,7 +480,7 @@ mod tests {
     const REQUEST: u64 = 1;
     const OTHER_REQUEST: u64 = 2;
 
-    /// Changes of which the audit trail has no record.
+    /// Changes of which the audit log has no record.
     #[derive(Default)]
     struct Unaudited {
         machine: StandaloneMachine,

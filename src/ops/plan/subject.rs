@@ -186,7 +186,7 @@ impl Snapshot {
         self.fields.insert(name.to_owned(), value.to_string());
     }
 
-    /// Adds the fields of the kinds that the audit trail does not show, or shows in another way.
+    /// Adds the fields of the kinds that the audit log does not show, or shows in another way.
     fn add(&mut self, value: Option<CommittedValue>) {
         let Some(value) = value else { return };
         match value {

@@ -118,7 +118,7 @@ metrics! {
     pub UDP_IGNORED: Counter "roster_udp_ignored_datagrams_total" [];
     /// DNS queries, by result.
     pub DNS_QUERIES: Counter "roster_dns_queries_total" ["result"];
-    /// DNS responses without room for all records, by transport.
+    /// DNS responses that were truncated, by transport.
     pub DNS_TRUNCATED: Counter "roster_dns_truncated_responses_total" ["transport"];
     /// Unary gRPC requests, by type and result.
     pub GRPC_REQUESTS: Counter "roster_grpc_requests_total" ["type", "result"];
@@ -240,9 +240,9 @@ metrics! {
     pub(crate) QUEUE_DELAY: Gauge "roster_queue_delay_seconds" [];
     /// Memory limit of this node's container, unit or other cgroup, in bytes. Absent without one.
     pub(crate) MEMORY_LIMIT: Gauge "roster_memory_limit_bytes" [];
-    /// Bytes that count towards the memory limit, without the page cache. Absent without a limit.
+    /// Bytes that count toward the memory limit, without the page cache. Absent without a limit.
     pub(crate) WORKING_SET: Gauge "roster_memory_working_set_bytes" [];
-    /// Lowest safe memory limit, in bytes: the working set and room for its peaks. Absent without
+    /// Lowest safe memory limit, in bytes: the working set and headroom for peaks. Absent without
     /// a limit.
     pub(crate) MEMORY_REQUIRED: Gauge "roster_memory_required_bytes" [];
     /// User and system CPU time of the process, in seconds. Only on Linux.

@@ -108,7 +108,7 @@ pub async fn call_signed(
 
 /// Logs in, and returns the token. A busy node may throttle the first attempts.
 pub async fn log_in(node: &Node, user: &str, password: &str) -> String {
-    // Before the node has its first admin, a login would fail and appear in the audit trail.
+    // Before the node has its first admin, a login would fail and appear in the audit log.
     node.wait_until_ready().await;
 
     let path = format!(

@@ -43,7 +43,7 @@ const NAMES: [&str; 4] = [
     "access_token",
     "x-next-token",
 ];
-/// Parameters that some route declares, and whose values the audit trail must not have.
+/// Parameters that some route declares, and whose values the audit log must not have.
 const SECRETS: [&str; 11] = [
     "md5",
     "casMd5",

@@ -184,7 +184,7 @@ async fn no_command_succeeds_with_a_wrong_name() {
     root.build();
     let mut commands = Vec::new();
     leaves(&root, "", &mut commands);
-    // The audit trail records the mistakes of the other commands, and would then find their names.
+    // The audit log records the mistakes of the other commands, and would then find their names.
     commands.sort_by_key(|(path, _)| path != "audit");
 
     let mut faults = Vec::new();

@@ -1,4 +1,4 @@
-// The filters of the audit trail, and the problems for somebody on call who is no admin.
+// The filters of the audit log, and the problems for somebody on call who is no admin.
 
 import { PASSWORD } from "./node.js";
 import { accessible, logInAs, must, openPage } from "./steps.js";
@@ -47,7 +47,7 @@ export async function seeProblemsOnCall(browser, node) {
   const page = await openPage(browser);
   await logInAs(page, node, "pager", PASSWORD);
   const menu = page.getByRole("navigation", { name: "Pages" });
-  must((await menu.getByRole("link", { name: "Audit trail" }).count()) === 0, "a reader is offered the audit trail");
+  must((await menu.getByRole("link", { name: "Audit log" }).count()) === 0, "a reader is offered the audit log");
   await menu.getByRole("link", { name: "Problems" }).click();
   await page.getByRole("row", { name: "roster explain orders" }).first().waitFor();
   await page.context().close();

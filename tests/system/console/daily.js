@@ -71,7 +71,7 @@ export class Session {
 
   async audited(operation) {
     const { changes } = await this.node.get("/access/audit", { operation, user: this.user });
-    must(changes.some(({ status }) => status === 200), `the audit trail lacks ${operation} by ${this.user}`);
+    must(changes.some(({ status }) => status === 200), `the audit log lacks ${operation} by ${this.user}`);
   }
 }
 
@@ -472,5 +472,5 @@ export async function workDaily(browser, node, pictures) {
   }
   await step("the namespace switch stays", () => switchNamespace(sessions[0]));
   await step("a user of one namespace stays in it", () => stayInNamespace(sessions[1]));
-  await step("the audit trail shows markup as text", () => sessions[0].open("audit").then(() => sessions[0].picture("audit")));
+  await step("the audit log shows markup as text", () => sessions[0].open("audit").then(() => sessions[0].picture("audit")));
 }

@@ -234,7 +234,7 @@ async function trimMetadata(session) {
 }
 
 export const DEAD_END_TASKS = {
-  "pages through the audit trail": pageThroughAuditTrail,
+  "pages through the audit log": pageThroughAuditTrail,
   "searches users": searchUsers,
   "finds configs in any case, and exports what she has found": exportSearchResult,
   "pages through subscribers, and through the listeners of a config that does not exist yet": pageThroughClients,

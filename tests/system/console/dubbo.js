@@ -253,5 +253,5 @@ export async function runDubbo(browser, node, pictures, lookAtAll) {
     config: "/console/config?dataId=cart.yaml",
   });
   await step("the incident offers the rollback", () => rollBack(page, node, pictures));
-  await step("a diff shows its last line, and the audit trail leads to its older entries", () => nothingHidden(page, node));
+  await step("a diff shows its last line, and the audit log leads to its older entries", () => nothingHidden(page, node));
 }

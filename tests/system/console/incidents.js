@@ -145,7 +145,7 @@ export async function rehearse(browser, node, pictures) {
   await step("a total outage is the first thing on the overview", () => outage(page, node, providers, pictures));
   await step("a restricted user sees only what it may use", async () => restrictedUser(page, await openPage(browser), node));
   await step("whoever may read everything sees the problems", () => seeProblemsOnCall(browser, node));
-  await step("the audit trail is filtered by namespace and by local time", () => filterAuditTrail(browser, node));
+  await step("the audit log is filtered by namespace and by local time", () => filterAuditTrail(browser, node));
 }
 
 /** Prints how long the overview takes on a large node, and on a new one with 1,000 services. They are asked in turn. */

@@ -56,7 +56,7 @@ export async function migrate(browser, program, pictures) {
       await press(page, "Confirm");
       await section("south").waitFor({ state: "detached" });
       const { changes } = await node.get("/access/audit", { operation: "linkSite" });
-      must(changes.length > 0 && !JSON.stringify(changes).includes(PASSWORD), "the audit trail has the link, but not its password");
+      must(changes.length > 0 && !JSON.stringify(changes).includes(PASSWORD), "the audit log has the link, but not its password");
     });
     await step("switches the configs and back, aborts, and finishes", async () => {
       await confirm("Change configurations in Roster");

@@ -202,7 +202,7 @@ export async function signOn(browser, program, pictures) {
       await client.register("orders", "10.0.0.1", 8080);
       client.kill();
     });
-    await step("roster login uses the device flow, and the audit trail names issuer and subject", async () => {
+    await step("roster login uses the device flow, and the audit log names issuer and subject", async () => {
       const env = { HOME: home, ROSTER_SERVER: new URL(other.url).host };
       const login = spawn(program, ["login"], { env, timeout: 120_000 });
       const ended = once(login, "exit");

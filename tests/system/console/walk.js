@@ -117,7 +117,7 @@ async function explain(page) {
 async function drain(page) {
   await page.getByLabel("Select 10.0.0.8:8080").check();
   await page.getByRole("button", { name: "Drain" }).click();
-  await page.getByText("Available instances afterwards").waitFor();
+  await page.getByText("Available instances afterward").waitFor();
   await page.getByRole("button", { name: "Apply" }).click();
   await page.getByRole("status").filter({ hasText: "Done" }).waitFor({ timeout: 60_000 });
   await page.getByRole("link", { name: "Back" }).click();

@@ -68,7 +68,7 @@ MOST_MEMORY_GROWTH = 0.03
 # sled and tokio add threads to their pools when the machine is slow. The allocator holds about
 # this much free memory for each. The number of threads has its own tolerance.
 THREAD_MEMORY = 2 * MIB
-# The audit trail is merged less than once in a quarter, so its documented size is checked instead.
+# The audit log is merged less than once in a quarter, so its documented size is checked instead.
 CAPS = {"disk: audit": 32.25 * MIB, "disk: audit merge": 16 * MIB}
 
 MOST_UNCLOSED_FILES = 4  # after the last client. A node may be writing a snapshot or its journal

@@ -33,7 +33,7 @@ ADMIN_HEADERS = {
 }
 # This service never ends, but its instances and subscribers change.
 SHARED = {"namespace": "public", "groupName": GROUP, "serviceName": "shared"}
-# The longest messages fill the audit trail and the history of configs soonest.
+# The longest messages fill the audit log and the history of configs soonest.
 MESSAGE = "改" * 1024
 # So many cheap changes for each tenant fill the room for administrative audit records in time.
 BACKUP_CONFIRMATIONS = 36

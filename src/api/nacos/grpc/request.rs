@@ -35,7 +35,7 @@ use crate::nacos::grpc::{authorization, status};
 /// The header of a payload with the name of the application. Python clients name it only there.
 const APP: &str = "app";
 
-/// The program of a client in the audit trail.
+/// The program of a client in the audit log.
 pub(super) const AGENT: &str = "gRPC";
 
 /// A body of up to so many bytes cannot become large. Most are that short, and are not scanned.

@@ -42,7 +42,7 @@ pub(super) struct Leader {
 
 impl Leader {
     /// Makes a change, and returns the id of the affected member. `deadline` only limits how long a
-    /// new voter may catch up. The `request` of an operator is recorded in the audit trail.
+    /// new voter may catch up. The `request` of an operator is recorded in the audit log.
     pub(super) async fn change(
         &self,
         change: Change,
@@ -442,7 +442,7 @@ impl Leader {
         match self.proposer.commit_own(record).await {
             Ok(()) => Ok(()),
             Err(error) => Err(MemberChangeError::Unknown(format!(
-                "the members were changed, but the audit trail may not show it: {error}"
+                "the members were changed, but the audit log may not show it: {error}"
             ))),
         }
     }

@@ -147,7 +147,7 @@ impl Members {
     /// As the leader: makes a change of the members, one at a time, and returns the id of the
     /// affected member. Other nodes fail with `NotLeader`. Once begun, the change goes on even if
     /// the caller stops waiting. `deadline` only limits how long a new voter may catch up, so the
-    /// call may end later. The `request` of an operator is recorded in the audit trail.
+    /// call may end later. The `request` of an operator is recorded in the audit log.
     pub(crate) async fn change_as_leader(
         &self,
         change: Change,

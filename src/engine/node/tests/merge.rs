@@ -1,4 +1,4 @@
-//! The seven exceptions to "the newer version wins", in the order of `docs/development/distro.md`.
+//! The seven exceptions to "the newer version wins", in the order of `docs/design/distro.md`.
 
 use std::sync::Arc;
 

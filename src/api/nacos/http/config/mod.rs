@@ -34,7 +34,7 @@ const fn large(route: Route) -> Route {
     }
 }
 
-/// The first route of an operation is the one whose response the audit trail shows.
+/// The first route of an operation is the one whose response the audit log shows.
 pub(super) const ROUTES: &[Route] = &[
     Route::nacos(Get, "/v1/cs/configs", V1, &read::GET_V1),
     large(Route::nacos(Post, "/v1/cs/configs", V1, &write::PUBLISH_V1)),
