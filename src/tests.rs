@@ -3,7 +3,11 @@
 //! Each page begins with a handwritten introduction. `WRITE_REFERENCE=1 cargo test --bin roster`
 //! rewrites the rest.
 
-use std::{collections::BTreeSet, env, fs, path::Path};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env, fs,
+    path::Path,
+};
 
 use clap::{Arg, Args, Command, CommandFactory};
 use roster_cli::manual;
@@ -13,6 +17,7 @@ use roster_runtime::metrics::names::{self, MetricDescription, MetricKind};
 use crate::Cli;
 
 const MARKER: &str = "<!-- Generated from here on: WRITE_REFERENCE=1 cargo test --bin roster -->\n";
+const TABLE_HEAD: &str = "| Argument | Meaning |\n|---|---|";
 
 /// Compares the generated part of a page with `lines`, or replaces it.
 fn check_page(name: &str, lines: &[String]) {
@@ -176,9 +181,38 @@ fn argument_row(argument: &Arg) -> String {
     format!("| {} | {} |", escape(&name), escape(&sentences.join(". ")))
 }
 
-/// Appends a section for each subcommand of `parent`, whose words are `path`. The rows in `shared`
-/// are left out.
-fn describe_subcommands(parent: &Command, path: &str, shared: &[String], lines: &mut Vec<String>) {
+/// The rows of options that the page explains only once.
+struct SharedRows {
+    /// All commands that call a node have these, so no command names them.
+    connection: Vec<String>,
+    /// Each command names those that it has.
+    common: Vec<String>,
+}
+
+/// The rows of the switches that mean the same in many commands below `root`.
+fn common_rows(root: &Command) -> Vec<String> {
+    const MANY: usize = 10;
+
+    let mut counts = BTreeMap::<String, usize>::new();
+    let mut commands = vec![root];
+    while let Some(command) = commands.pop() {
+        for switch in visible_arguments(command).filter(|it| !it.get_action().takes_values()) {
+            *counts.entry(argument_row(switch)).or_default() += 1;
+        }
+        commands.extend(command.get_subcommands());
+    }
+
+    counts.retain(|_, count| *count >= MANY);
+    counts.into_keys().collect()
+}
+
+/// Appends a section for each subcommand of `parent`, whose words are `path`.
+fn describe_subcommands(
+    parent: &Command,
+    path: &str,
+    shared: &SharedRows,
+    lines: &mut Vec<String>,
+) {
     for command in parent
         .get_subcommands()
         .filter(|command| !command.is_hide_set() && command.get_name() != "help")
@@ -201,14 +235,25 @@ fn describe_subcommands(parent: &Command, path: &str, shared: &[String], lines: 
         if matches!(path.as_str(), "roster server" | "roster bench") {
             continue;
         }
-        let rows: Vec<_> = visible_arguments(command)
-            .map(argument_row)
-            .filter(|row| !shared.contains(row))
-            .collect();
+
+        let mut rows = Vec::new();
+        let mut common = Vec::new();
+        for argument in visible_arguments(command) {
+            let row = argument_row(argument);
+            if shared.common.contains(&row) {
+                common.push(format!("`{argument}`"));
+            } else if !shared.connection.contains(&row) {
+                rows.push(row);
+            }
+        }
+
         if !rows.is_empty() {
+            lines.push(format!("\n{TABLE_HEAD}\n{}", rows.join("\n")));
+        }
+        if !common.is_empty() {
             lines.push(format!(
-                "\n| Argument | Meaning |\n|---|---|\n{}",
-                rows.join("\n")
+                "\n[Common options](#common-options): {}.",
+                common.join(", ")
             ));
         }
         describe_subcommands(command, &path, shared, lines);
@@ -221,14 +266,25 @@ fn all_commands_are_documented() {
     let doctor = root
         .find_subcommand("doctor")
         .expect("a command that calls a node");
-    let shared: Vec<_> = visible_arguments(doctor)
-        .filter(|argument| argument.get_env().is_some())
-        .map(argument_row)
-        .collect();
-    let mut lines = vec![format!(
-        "\n## Arguments of all commands that call a node\n\n| Argument | Meaning |\n|---|---|\n{}",
-        shared.join("\n")
-    )];
+    let connection = visible_arguments(doctor).filter(|argument| argument.get_env().is_some());
+    let shared = SharedRows {
+        connection: connection.map(argument_row).collect(),
+        common: common_rows(&root),
+    };
+
+    let mut lines = Vec::new();
+    for (heading, rows) in [
+        (
+            "Arguments of all commands that call a node",
+            &shared.connection,
+        ),
+        ("Common options", &shared.common),
+    ] {
+        lines.push(format!(
+            "\n## {heading}\n\n{TABLE_HEAD}\n{}",
+            rows.join("\n")
+        ));
+    }
     describe_subcommands(&root, "roster", &shared, &mut lines);
     check_page("commands.md", &lines);
 }
