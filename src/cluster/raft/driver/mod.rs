@@ -139,7 +139,7 @@ impl Driver {
                 }
             }
             Action::StopRaft => self.stop_raft().await,
-            Action::Record(finding) => tools.record(finding),
+            Action::Record(finding) => tools.record(&finding),
             Action::Remember(note) => drop(tokio::spawn(async move { tools.remember(note).await })),
 
             Action::Poll(queries) => self.spawn(async move { tools.poll(&queries).await }),
@@ -391,10 +391,10 @@ impl Tools {
     }
 
     /// Blocks until the finding is on the disk, so that the process cannot end before.
-    fn record(&self, finding: Finding) {
+    fn record(&self, finding: &Finding) {
         let profile = &self.node.profile;
         let dir = &profile.bootstrap.dir;
-        let recorded = match &finding {
+        let recorded = match finding {
             Finding::RolledBack(members) => {
                 let recorded = quarantine::mark_rolled_back(dir, members);
                 return self.node.observe(Event::RollbackRecorded(recorded));

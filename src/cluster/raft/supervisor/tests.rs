@@ -324,17 +324,17 @@ impl Node {
 
 #[test]
 fn a_quorum_is_a_majority_of_each_set_of_voters() {
-    let cases: [(&[&[u64]], &[u64], bool); 7] = [
-        (&[&[1]], &[1], true),
-        (&[&[1, 2]], &[1], false),
-        (&[&[1, 2, 3]], &[1, 3], true),
-        (&[&[1, 2, 3]], &[1, 4, 5], false),
-        (&[&[1, 2, 3], &[1, 2, 3, 4]], &[1, 2], false),
-        (&[&[1, 2, 3], &[1, 2, 3, 4]], &[1, 2, 4], true),
-        (&[], &[1], false),
+    let cases = [
+        (vec![vec![1]], vec![1], true),
+        (vec![vec![1, 2]], vec![1], false),
+        (vec![vec![1, 2, 3]], vec![1, 3], true),
+        (vec![vec![1, 2, 3]], vec![1, 4, 5], false),
+        (vec![vec![1, 2, 3], vec![1, 2, 3, 4]], vec![1, 2], false),
+        (vec![vec![1, 2, 3], vec![1, 2, 3, 4]], vec![1, 2, 4], true),
+        (vec![], vec![1], false),
     ];
     for (sets, present, expected) in cases {
-        let sets = Vec::from_iter(sets.iter().map(|ids| BTreeSet::from_iter(ids.to_vec())));
+        let sets = Vec::from_iter(sets.into_iter().map(BTreeSet::from_iter));
         let is_present = |id| present.contains(&id);
         assert_eq!(
             is_quorum(&sets, is_present),
