@@ -23,7 +23,7 @@ const COMMIT_TIMEOUT: Duration = IDLE_TIMEOUT.saturating_add(Duration::from_secs
 const PAUSE: Duration = Duration::from_millis(100);
 /// Initial members have ids below 1000. A node that joins gets 1000 plus the index of a log entry,
 /// so no id is ever used twice.
-const FIRST_JOINED_ID: u64 = 1_000;
+pub(super) const FIRST_JOINED_ID: u64 = 1_000;
 
 /// Writes changes of the membership to the log, and waits until each is committed.
 #[derive(Clone, Copy)]

@@ -21,7 +21,10 @@ use roster_wire::proto::raft::change_request::Change;
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use super::{
-    entries::MembershipLog, error::MemberChangeError, handover::Handover, upgrade::Upgrade,
+    entries::{FIRST_JOINED_ID, MembershipLog},
+    error::MemberChangeError,
+    handover::Handover,
+    upgrade::Upgrade,
 };
 use crate::raft::{
     node::{LocalNode, RunningRaft},
@@ -176,6 +179,18 @@ impl Leader {
         }
 
         if node.has_data {
+            if existing.is_none()
+                && let Some(id) = self.id_of_interrupted_join(node)
+            {
+                let member = RaftMember {
+                    address: address.into(),
+                    node: node.disk_id,
+                    suffrage: node.suffrage,
+                };
+                self.log().add_with_id(id, member).await?;
+                return Ok((id, node.suffrage));
+            }
+
             let why = format!("{address} has data of a group; start it with a new data directory");
             return Err(MemberChangeError::Conflict(why));
         }
@@ -224,6 +239,19 @@ impl Leader {
             None => self.log().add(member).await?,
         };
         Ok((id, suffrage))
+    }
+
+    /// The member id of a node that has begun to receive the log, but whose own entry was lost with
+    /// the leader that had added it. Unlike a removed node, it has applied no membership since it
+    /// got that id.
+    fn id_of_interrupted_join(&self, node: &PeerStatus) -> Option<u64> {
+        let identity = node.identity?;
+        let assigned_at = identity.id.checked_sub(FIRST_JOINED_ID)?;
+
+        let is_interrupted = identity.group == self.running.identity.group
+            && node.members_at < assigned_at
+            && self.members().get_node(&identity.id).is_none();
+        is_interrupted.then_some(identity.id)
     }
 
     /// Handles a new voter that has not caught up in time. A learner that still answers stays

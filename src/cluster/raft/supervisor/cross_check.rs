@@ -17,8 +17,9 @@ pub(super) enum Verdict<'a> {
     Member,
     /// It has not received today's members yet.
     Joining,
-    /// It is a non-voter that was away for too long, and may join again. This peer says so.
-    Evicted(&'a PeerStatus),
+    /// It must ask the leader of this peer to add it again. It was evicted as a dead non-voter, or
+    /// the entry that added it was lost with a former leader.
+    Unlisted(&'a PeerStatus),
     /// Another member has its address, so it runs on a directory from before it was replaced.
     Replaced,
     Removed,
@@ -50,9 +51,11 @@ pub(super) fn judge_membership<'a>(
     let was_member = committed.get_node(&own.id).is_some() || facts.applied.eviction.is_some();
     let is_replaced = peer.addresses.iter().any(|other| other == address);
     if peer.evicted.contains(&own.id) && !is_replaced {
-        Verdict::Evicted(peer)
-    } else if !was_member {
+        Verdict::Unlisted(peer)
+    } else if !was_member && facts.is_led() {
         Verdict::Joining
+    } else if !was_member {
+        Verdict::Unlisted(peer)
     } else if is_replaced {
         Verdict::Replaced
     } else {

@@ -620,10 +620,10 @@ impl Supervisor {
         match cross_check::judge_membership(facts, address, peers) {
             Verdict::Member => self.cross_check(usage),
             Verdict::Joining => {}
-            Verdict::Evicted(peer) => {
+            Verdict::Unlisted(peer) => {
                 let (version, leader) = (peer.version, CompactString::from(&peer.leader));
                 if self.check_binary(version) && !leader.is_empty() {
-                    tracing::info!("this non-voter was removed while it was away; it joins again");
+                    tracing::info!("the group does not list this node; it asks to join again");
                     self.joining.attempt(&mut self.agenda, Action::Join(leader));
                 }
             }

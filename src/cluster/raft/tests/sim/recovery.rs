@@ -7,6 +7,9 @@ use roster_engine::serving::DataState;
 
 use super::{
     cluster::Cluster,
+    failover::serving,
+    faults::{JOINED, is_whole},
+    machine::address,
     non_voters::{add_non_voter, assert_is_non_voter, started, wait_for_members},
     requests::{Answer, Request},
 };
@@ -152,4 +155,43 @@ fn a_node_that_starts_without_a_leader_first_copies_from_a_member_that_is_ahead(
     assert!(cluster.seen[node].shown >= index, "{:#?}", cluster.seen);
     let answer = cluster.ask(node, Request::Count(SERVICE + 1));
     assert_eq!(answer, Some(Answer::Seen(Some(1))));
+}
+
+/// A leader calls a new member before the entry that adds it is committed.
+#[test]
+fn a_node_joins_although_the_entry_that_added_it_is_lost_with_its_leader() {
+    for has_data in [false, true] {
+        let (mut cluster, leader, _) = serving();
+        let followers = cluster.others(leader);
+        let before = cluster.seen[leader].last;
+        for node in &followers {
+            let disk = &cluster.machines[*node].lock().disk;
+            disk.slow_down(Duration::from_millis(200));
+        }
+
+        // The followers get the entry from which the member id is made, and nothing after it.
+        let joiner = cluster.join(["n1", "n2", "n3"].map(address).to_vec());
+        cluster.until("the followers have the entry", JOINED, |cluster| {
+            followers
+                .iter()
+                .all(|node| cluster.seen[*node].last > before)
+        });
+        cluster.part_one_way(&[leader], &followers);
+        cluster.until("the leader has called it", JOINED, |cluster| {
+            let seen = &cluster.seen[joiner];
+            seen.part == "member" && (seen.last > 0) == has_data
+        });
+        cluster.kill(leader);
+        cluster.refuse_connections(leader);
+
+        let term = cluster.term();
+        cluster.until("the next leader does not know it", JOINED, |cluster| {
+            let next = cluster.leader().map(|node| &cluster.seen[node]);
+            next.is_some_and(|next| next.term > term && next.members.len() == 3)
+        });
+        cluster.start(leader);
+        cluster.until("it votes", JOINED, |cluster| {
+            is_whole(cluster, &[0, 1, 2, 3])
+        });
+    }
 }
