@@ -160,37 +160,20 @@ impl Leader {
             return Err(MemberChangeError::Conflict(why));
         }
 
-        let mut evicted = self.evicted_members();
-        evicted.retain(|member| member.address == address);
         if existing.is_none()
-            && node
-                .group()
-                .is_none_or(|group| group == self.running.identity.group)
-            && let Some(returned) = evicted.iter().find(|member| member.disk == node.disk_id)
+            && let Some((id, suffrage)) = self.former_membership(node)
         {
             // It has forgotten nothing, so it is still the same member.
             let member = RaftMember {
                 address: address.into(),
                 node: node.disk_id,
-                suffrage: Suffrage::NonVoter,
+                suffrage,
             };
-            self.log().add_with_id(returned.id, member).await?;
-            return Ok((returned.id, Suffrage::NonVoter));
+            self.log().add_with_id(id, member).await?;
+            return Ok((id, suffrage));
         }
 
         if node.has_data {
-            if existing.is_none()
-                && let Some(id) = self.id_of_interrupted_join(node)
-            {
-                let member = RaftMember {
-                    address: address.into(),
-                    node: node.disk_id,
-                    suffrage: node.suffrage,
-                };
-                self.log().add_with_id(id, member).await?;
-                return Ok((id, node.suffrage));
-            }
-
             let why = format!("{address} has data of a group; start it with a new data directory");
             return Err(MemberChangeError::Conflict(why));
         }
@@ -241,17 +224,28 @@ impl Leader {
         Ok((id, suffrage))
     }
 
-    /// The member id of a node that has begun to receive the log, but whose own entry was lost with
-    /// the leader that had added it. Unlike a removed node, it has applied no membership since it
-    /// got that id.
-    fn id_of_interrupted_join(&self, node: &PeerStatus) -> Option<u64> {
-        let identity = node.identity?;
-        let assigned_at = identity.id.checked_sub(FIRST_JOINED_ID)?;
+    /// The member id and the suffrage with which `node` may return: after an eviction, or after an
+    /// interrupted join.
+    fn former_membership(&self, node: &PeerStatus) -> Option<(u64, Suffrage)> {
+        let own_group = self.running.identity.group;
+        if node.group().is_some_and(|group| group != own_group) {
+            return None;
+        }
 
-        let is_interrupted = identity.group == self.running.identity.group
+        let mut evicted = self.evicted_members().into_iter();
+        let is_this_node =
+            |it: &EvictedMember| it.address == node.address && it.disk == node.disk_id;
+        if let Some(member) = evicted.find(is_this_node) {
+            return Some((member.id, Suffrage::NonVoter));
+        }
+
+        // A node whose join was interrupted has applied no membership since it got its id.
+        let id = node.identity?.id;
+        let assigned_at = id.checked_sub(FIRST_JOINED_ID)?;
+        let is_interrupted = node.has_data
             && node.members_at < assigned_at
-            && self.members().get_node(&identity.id).is_none();
-        is_interrupted.then_some(identity.id)
+            && self.members().get_node(&id).is_none();
+        is_interrupted.then_some((id, node.suffrage))
     }
 
     /// Handles a new voter that has not caught up in time. A learner that still answers stays
