@@ -2,11 +2,13 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     time::Duration,
 };
 
+use futures_util::StreamExt;
 use openraft::{
-    ChangeMembers,
+    ChangeMembers, EntryPayload, RaftLogReader,
     errors::{ClientWriteError, ForwardReason, RaftError},
 };
 use roster_model::Suffrage;
@@ -23,7 +25,7 @@ const COMMIT_TIMEOUT: Duration = IDLE_TIMEOUT.saturating_add(Duration::from_secs
 const PAUSE: Duration = Duration::from_millis(100);
 /// Initial members have ids below 1000. A node that joins gets 1000 plus the index of a log entry,
 /// so no id is ever used twice.
-pub(super) const FIRST_JOINED_ID: u64 = 1_000;
+const FIRST_JOINED_ID: u64 = 1_000;
 
 /// Writes changes of the membership to the log, and waits until each is committed.
 #[derive(Clone, Copy)]
@@ -34,6 +36,30 @@ impl MembershipLog<'_> {
     async fn new_member_id(&self) -> Result<u64, MemberChangeError> {
         let blank = commit_step(|| self.0.raft.write_blank()).await?;
         Ok(FIRST_JOINED_ID + blank.log_id.index)
+    }
+
+    /// Whether the log proves that no membership has ever had `id`, so that the entry that added it
+    /// was lost. False if the entries since the id was made are purged or unreadable.
+    pub(super) async fn has_never_listed(&self, id: u64) -> bool {
+        let Some(mut next) = id.checked_sub(FIRST_JOINED_ID) else {
+            return false;
+        };
+        let members = self.0.metrics().membership_config;
+        let end = members.log_id().map_or(0, |at| at.index + 1);
+
+        let mut log = self.0.log.clone();
+        let mut entries = pin!(log.entries_stream(next..end).await);
+        while let Some(Ok(entry)) = entries.next().await {
+            let lists_it = matches!(
+                &entry.payload,
+                EntryPayload::Membership(members) if members.get_node(&id).is_some()
+            );
+            if entry.log_id.index != next || lists_it {
+                return false;
+            }
+            next += 1;
+        }
+        next >= end
     }
 
     /// Adds a learner, without waiting for it to catch up, and returns its new member id.

@@ -21,10 +21,7 @@ use roster_wire::proto::raft::change_request::Change;
 use tokio::{sync::OwnedMutexGuard, time::Instant};
 
 use super::{
-    entries::{FIRST_JOINED_ID, MembershipLog},
-    error::MemberChangeError,
-    handover::Handover,
-    upgrade::Upgrade,
+    entries::MembershipLog, error::MemberChangeError, handover::Handover, upgrade::Upgrade,
 };
 use crate::raft::{
     node::{LocalNode, RunningRaft},
@@ -161,7 +158,7 @@ impl Leader {
         }
 
         if existing.is_none()
-            && let Some((id, suffrage)) = self.former_membership(node)
+            && let Some((id, suffrage)) = self.former_membership(node).await
         {
             // It has forgotten nothing, so it is still the same member.
             let member = RaftMember {
@@ -226,7 +223,7 @@ impl Leader {
 
     /// The member id and the suffrage with which `node` may return: after an eviction, or after an
     /// interrupted join.
-    fn former_membership(&self, node: &PeerStatus) -> Option<(u64, Suffrage)> {
+    async fn former_membership(&self, node: &PeerStatus) -> Option<(u64, Suffrage)> {
         let own_group = self.running.identity.group;
         if node.group().is_some_and(|group| group != own_group) {
             return None;
@@ -239,12 +236,9 @@ impl Leader {
             return Some((member.id, Suffrage::NonVoter));
         }
 
-        // A node whose join was interrupted has applied no membership since it got its id.
+        // A node that was removed before it had applied its addition cannot know the difference.
         let id = node.identity?.id;
-        let assigned_at = id.checked_sub(FIRST_JOINED_ID)?;
-        let is_interrupted = node.has_data
-            && node.members_at < assigned_at
-            && self.members().get_node(&id).is_none();
+        let is_interrupted = node.has_data && self.log().has_never_listed(id).await;
         is_interrupted.then_some((id, node.suffrage))
     }
 
@@ -259,7 +253,8 @@ impl Leader {
             ));
         }
 
-        let why = "the new node did not receive the whole log in time; it is not a member";
+        let why = "the new node did not receive the whole log in time; it is not a member. \
+                   Start it again with a new data directory";
         match self.log().remove(id).await {
             Ok(()) => MemberChangeError::unavailable(why),
             Err(error) => error,

@@ -13,6 +13,7 @@ use super::{
     non_voters::{add_non_voter, assert_is_non_voter, started, wait_for_members},
     requests::{Answer, Request},
 };
+use crate::raft::MemberChange;
 
 const VOTERS: [usize; 3] = [0, 1, 2];
 const BOUND: Duration = Duration::from_secs(30);
@@ -194,4 +195,36 @@ fn a_node_joins_although_the_entry_that_added_it_is_lost_with_its_leader() {
             is_whole(cluster, &[0, 1, 2, 3])
         });
     }
+}
+
+/// Such a node sees the same as one whose entry was lost.
+#[test]
+fn a_node_that_is_removed_before_it_has_applied_its_addition_stays_out() {
+    let (mut cluster, leader, _) = serving();
+    let members = [0, 1, 2];
+    for node in cluster.others(leader) {
+        let disk = &cluster.machines[node].lock().disk;
+        disk.slow_down(Duration::from_secs(1));
+    }
+
+    // The entry that adds it arrives before the followers have stored it.
+    let joiner = add_non_voter(&mut cluster);
+    cluster.until("it has entries", JOINED, |cluster| {
+        cluster.seen.get(joiner).is_some_and(|seen| seen.last > 0)
+    });
+    cluster.part(&[joiner], &members);
+
+    cluster.until("the followers list it", JOINED, |cluster| {
+        members
+            .iter()
+            .all(|node| cluster.seen[*node].members.len() == 4)
+    });
+    let removal = MemberChange::Remove(address(&cluster.name(joiner)).into());
+    let answer = cluster.ask(leader, Request::Members(removal));
+    assert_eq!(answer, Some(Answer::Done));
+
+    cluster.mend(&[joiner], &members);
+    cluster.throughout("it stays out", JOINED, |cluster| {
+        cluster.seen[leader].members.len() == 3
+    });
 }
