@@ -14,7 +14,6 @@ use roster_bench::{self as bench, BenchArgs};
 #[cfg(not(feature = "load"))]
 use roster_cli::bench_stub::{self as bench, IgnoredArgs as BenchArgs};
 use roster_cli::{OperatorCommand, manual};
-use roster_process::terminal::print;
 
 /// Chosen by measurement (`docs/design/load.md`).
 #[cfg(not(feature = "heap-metric"))]
@@ -90,9 +89,6 @@ enum Subcommands {
         /// The shell.
         shell: manual::Shell,
     },
-    /// The same as --version.
-    #[command(hide = true)]
-    Version,
     /// Write a man page for each command.
     #[command(hide = true)]
     Manual { directory: PathBuf },
@@ -170,9 +166,6 @@ fn run(cli: Cli, matches: &ArgMatches) -> anyhow::Result<ExitCode> {
         #[cfg(unix)]
         Subcommands::Chaos(args) => runtime.block_on(roster_chaos::run(*args)),
         Subcommands::Completions { shell } => manual::completions(Cli::command(), shell),
-        Subcommands::Version => {
-            print(format_args!("roster {}", release())).map(|()| ExitCode::SUCCESS)
-        }
         Subcommands::Manual { directory } => manual::pages(Cli::command(), &directory),
     }
 }

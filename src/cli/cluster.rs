@@ -2,7 +2,7 @@
 
 use std::{path::PathBuf, process::ExitCode};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use compact_str::ToCompactString;
 use roster_cluster::raft;
@@ -16,16 +16,12 @@ use crate::{
     ApiArgs,
     client::SLOW_CALL_TIMEOUT,
     cluster_health::{OkToStopArgs, wait_until_ok_to_stop},
-    cluster_status::{self, StatusArgs},
     encryption::KeyFileArgs,
     row, table,
 };
 
 #[derive(Subcommand)]
 pub(super) enum ClusterCommand {
-    /// The same as `roster status`.
-    #[command(hide = true)]
-    Status(StatusArgs),
     /// Wait until a node can be stopped without losing quorum.
     ///
     /// The exit code is 0 if it is safe. This command does not stop the node.
@@ -108,13 +104,6 @@ pub(super) enum ClusterCommand {
         #[command(flatten)]
         target: ApiArgs,
     },
-    /// Moved to `roster backup`.
-    // clap would suggest `recover` or `remove` instead, and both are destructive.
-    #[command(hide = true, aliases = ["backup", "check-backup", "restore-namespace"])]
-    Restore {
-        #[arg(allow_hyphen_values = true)]
-        _ignored: Vec<String>,
-    },
     /// Turn a stopped node into a new single-node cluster.
     ///
     /// Use this if a majority of nodes is permanently lost, the node's files are damaged, or its
@@ -145,7 +134,6 @@ pub(super) struct StoppedNodeArgs {
 /// node.
 pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
     match command {
-        ClusterCommand::Status(args) => return cluster_status::run(args).await,
         ClusterCommand::OkToStop(args) => return wait_until_ok_to_stop(args).await,
         ClusterCommand::Add { address, target } => {
             let member = change_member(&target, endpoints::JOIN_CLUSTER, &address)
@@ -184,9 +172,6 @@ pub(super) async fn run(command: ClusterCommand) -> anyhow::Result<ExitCode> {
                 .call_within(SLOW_CALL_TIMEOUT, endpoints::WRITE_SNAPSHOT, &NoInput)
                 .await?;
             target.report(&answer, "the node writes a snapshot to compact its log")?;
-        }
-        ClusterCommand::Restore { .. } => {
-            bail!("this command has moved; see `roster backup --help`")
         }
         ClusterCommand::Recover { place, dry_run } => {
             let address = place.advertise.to_compact_string();

@@ -3,7 +3,11 @@
 
 use std::ffi::OsString;
 
-use clap::{ArgMatches, Command, parser::ValueSource};
+use clap::{
+    ArgMatches, Command,
+    error::{ContextKind, ContextValue},
+    parser::ValueSource,
+};
 use roster_model::HostPort;
 use roster_process::terminal::say;
 
@@ -26,7 +30,9 @@ const SHARED_OPTIONS: [&str; 6] = [
 /// Parses the arguments of this process. Exits if they are wrong, or ask for help.
 pub fn parse_arguments(root: Command) -> ArgMatches {
     let words = move_options_behind_command(&root, std::env::args_os());
-    let matches = root.get_matches_from(words);
+    let matches = root
+        .try_get_matches_from(words)
+        .unwrap_or_else(|error| without_risky_tip(error).exit());
 
     // A variable that was set hours ago is easily forgotten.
     if let Some(namespace) = namespace_from_variable(&matches) {
@@ -36,6 +42,17 @@ pub fn parse_arguments(root: Command) -> ArgMatches {
         ));
     }
     matches
+}
+
+/// Drops the tip for a misplaced `restore`. clap would suggest `cluster recover`, which has similar
+/// options, but discards the other members of the cluster.
+fn without_risky_tip(mut error: clap::Error) -> clap::Error {
+    if let Some(ContextValue::String(typed)) = error.get(ContextKind::InvalidSubcommand)
+        && typed.starts_with("restore")
+    {
+        error.remove(ContextKind::SuggestedSubcommand);
+    }
+    error
 }
 
 /// Turns `roster -n dev config list` into `roster config list -n dev`.

@@ -115,7 +115,7 @@ async fn ready_nodes_take_writes_and_the_suggested_command_works() {
     // A write would wait for a leader, so only the status shows that there already is one.
     let addresses = [1, 2, 3].map(|number| dev.address(number));
     for (address, port) in addresses.iter().zip(1..) {
-        let status = run_command(roster().args(["cluster", "status", "--server", address]));
+        let status = run_command(roster().args(["status", "--server", address]));
         let status = status.unwrap_or_else(|printed| printed);
         assert!(status.contains(": leader 127.0.0.1:"), "{status}");
         assert_eq!(put(address, "ledger", port, 1).await, WriteOutcome::Done);

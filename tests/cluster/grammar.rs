@@ -563,7 +563,6 @@ fn the_usual_verbs_of_other_tools_work_too() {
         "user add ann",
         "user remove ann",
         "config remove missing --ignore-not-found",
-        "cluster status",
     ] {
         run(&node.address, words).expect(words);
     }
@@ -573,15 +572,16 @@ fn the_usual_verbs_of_other_tools_work_too() {
         4,
         "config-not-found",
     );
+}
 
-    assert_fails(
-        run(&node.address, "cluster restore file --data d"),
-        "roster backup",
-    );
+#[test]
+fn a_mistaken_restore_is_not_pointed_to_a_recovery() {
+    let printed = run_command(roster().args(["cluster", "restore"])).unwrap_err();
+    assert!(printed.contains("unrecognized subcommand"), "{printed}");
+    assert!(!printed.contains("recover"), "{printed}");
 
-    let [by_command, by_flag] =
-        ["version", "--version"].map(|word| run_command(roster().arg(word)).expect(word));
-    assert_eq!(by_command, by_flag);
+    let printed = run_command(roster().args(["cluster", "remov"])).unwrap_err();
+    assert!(printed.contains("'remove'"), "{printed}");
 }
 
 #[test]

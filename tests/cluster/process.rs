@@ -368,7 +368,7 @@ fn commands_succeed_without_a_reader_of_their_output() {
         &["service", "protect", "orders"],
         &["instance", "list", "orders"],
         &[&["instance", "deregister"], &instance[..]].concat(),
-        &["cluster", "status"],
+        &["status"],
         &["cluster", "compact"],
         &["health"],
     ] {
@@ -426,16 +426,14 @@ async fn cluster_status_shows_the_node() {
     let node = start(data.path());
     // On a slow machine, a node takes clients before it has elected itself.
     eventually("it is healthy", async || {
-        node.cli(&["cluster", "status"])
-            .stdout
-            .starts_with(b"healthy")
+        node.cli(&["status"]).stdout.starts_with(b"healthy")
     })
     .await;
 
-    let cluster = node.cli_json(&["cluster", "status"]);
+    let cluster = node.cli_json(&["status"]);
     assert_eq!(cluster["localNode"]["address"], node.address.as_str());
     assert_eq!(cluster["peers"], Value::Array(Vec::new()));
-    let table = node.cli_text(&["cluster", "status"]);
+    let table = node.cli_text(&["status"]);
     let release = env!("CARGO_PKG_VERSION");
     let row = format!("{}  healthy  leader  yes    {release}", node.address);
     assert!(

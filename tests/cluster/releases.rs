@@ -335,7 +335,7 @@ async fn a_cluster_with_the_newest_version_has_no_upgrade_to_finish() {
     let node = start(&dir.path().join("data")).await;
     let run = |words: &[&str]| run_command(roster().args(words).args(["--server", &node.address]));
 
-    for command in [&["doctor"][..], &["cluster", "status"]] {
+    for command in [&["doctor"][..], &["status"]] {
         let printed = run(command).unwrap_or_else(|printed| printed);
         assert!(!printed.contains(REMINDER), "{printed}");
     }

@@ -195,7 +195,7 @@ class World:
 
     def wait_until_healthy(self):
         def are_all_healthy():
-            statuses = [self.command("cluster", "status", server=n.address) for n in self.nodes]
+            statuses = [self.command("status", server=n.address) for n in self.nodes]
             return all(status.startswith("healthy") for status in statuses)
 
         wait_for_value(are_all_healthy, True, WAIT, 0.5, CommandError)
