@@ -18,7 +18,6 @@ pub struct AccountList {
     /// What the users of each role may do.
     pub permissions: Vec<RolePermission>,
     /// The roles that single sign-on gives, by the settings of this node.
-    #[serde(default)]
     pub external_roles: Vec<ExternalRole>,
 }
 
@@ -150,7 +149,6 @@ pub struct RolePermission {
 pub struct PermissionResponse {
     /// Permissions add up. These are the other permissions of the role that allow on the resource
     /// what was just removed, or more than what was just added.
-    #[serde(default)]
     pub remaining_permissions: Vec<RolePermission>,
 }
 

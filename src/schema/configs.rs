@@ -75,7 +75,6 @@ pub struct ConfigVersion {
     pub config: ConfigReference,
     /// A number that identifies the config until it is removed. The Nacos API exports configs by
     /// it.
-    #[serde(default)]
     pub config_id: u64,
     /// The name of the gray release. Empty for the config itself.
     pub gray: CompactString,
@@ -104,7 +103,6 @@ pub struct ConfigVersion {
     pub md5: CompactString,
     /// Whether the content comes with a data key, because a plug-in of the clients has encrypted
     /// it.
-    #[serde(default)]
     pub has_data_key: bool,
     /// The number of this version. Later versions have higher numbers.
     pub revision: u64,
@@ -317,7 +315,6 @@ pub struct ConfigListenerEntry {
     /// The name of its application.
     pub app: String,
     /// The name of the gray release that the client gets. Empty if it gets the config itself.
-    #[serde(default)]
     pub gray: CompactString,
     /// The MD5 of the content that it has.
     pub md5: String,
@@ -561,7 +558,6 @@ pub struct PublishResponse {
     /// The config, as `namespace:group:dataId`.
     pub published: String,
     /// The name of the gray release that has the content. Empty if all clients get it.
-    #[serde(default)]
     pub gray: CompactString,
     /// The MD5 of the new content.
     pub md5: CompactString,

@@ -161,7 +161,6 @@ pub struct ExplainResponse {
     /// The state of the instances and its cause, as sentences. The newest problem comes first.
     pub answer: Vec<String>,
     /// Whether a registered instance has a problem, or the last registration was denied.
-    #[serde(default)]
     pub has_problem: bool,
     /// The matching instances that are registered now.
     pub instances: Vec<RegisteredInstance>,
@@ -174,14 +173,12 @@ pub struct ExplainResponse {
     /// Whether there are older events that match.
     pub truncated: bool,
     /// Whether the user may not read all services and configs that the question covers.
-    #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down.
     pub down_nodes: Vec<CompactString>,
     /// How many further instances match, for which `instances` has no room.
-    #[serde(default)]
     pub more_instances: usize,
 }
 
@@ -209,7 +206,6 @@ pub struct RegisteredInstance {
     /// Whether clients get it in their lists.
     pub enabled: bool,
     /// Whether its host is in maintenance.
-    #[serde(default)]
     pub in_maintenance: bool,
     /// The other registry from which it is imported.
     pub origin: Option<CompactString>,
@@ -308,20 +304,16 @@ pub struct ClientSearchResult {
     /// The clients.
     pub clients: Vec<FoundClient>,
     /// Only for a search by `ip`: the configs that the clients there listen to.
-    #[serde(default)]
     pub configs: Vec<ListenedConfig>,
     /// Whether there are more of these configs.
-    #[serde(default)]
     pub configs_truncated: bool,
     /// Whether there may be more.
     pub truncated: bool,
     /// Whether the user may not read all services, so that their clients may be missing.
-    #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
-    #[serde(default)]
     pub down_nodes: Vec<CompactString>,
 }
 
@@ -350,15 +342,12 @@ pub struct IncidentList {
     /// Losses with a common cause are one incident.
     pub incidents: Vec<LossIncident>,
     /// Whether the user may not read all services that were asked for.
-    #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
-    #[serde(default)]
     pub down_nodes: Vec<CompactString>,
     /// The number of services with a harmful loss in the namespaces that were not asked for.
-    #[serde(default)]
     pub in_other_namespaces: usize,
 }
 
@@ -391,14 +380,11 @@ pub struct LossIncident {
     /// The application, if there are several services and all belong to it.
     pub application: Option<CompactString>,
     /// How bad it is.
-    #[serde(default)]
     pub severity: Severity,
     /// The callers of all these services, each application once.
-    #[serde(default)]
     pub callers: Vec<DependencyEntry>,
     /// The changes of configs that the lost instances got shortly before, the newest first. Only
     /// configs that the user may read are named.
-    #[serde(default)]
     pub config_changes: Vec<SuspectedChange>,
 }
 
@@ -487,21 +473,16 @@ pub struct DependencyList {
     pub callees: Vec<DependencyEntry>,
     /// The configs that clients at the IP addresses of its instances listen to, as far as the user
     /// may read them. Those that exist come first.
-    #[serde(default)]
     pub configs: Vec<ListenedConfig>,
     /// Whether the service has too many hosts or configs, so that `configs` covers only some.
-    #[serde(default)]
     pub configs_truncated: bool,
     /// Whether there are callers or callees whose services the user may not read.
-    #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
-    #[serde(default)]
     pub down_nodes: Vec<CompactString>,
     /// Whether there are more callers or callees.
-    #[serde(default)]
     pub truncated: bool,
 }
 
@@ -587,7 +568,6 @@ pub struct ClusterTrendReport {
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
-    #[serde(default)]
     pub down_nodes: Vec<CompactString>,
 }
 

@@ -144,7 +144,6 @@ pub struct InstanceTotals {
     /// The healthy instances.
     pub healthy_count: usize,
     /// How many of the healthy instances are persistent, and probed by no node.
-    #[serde(default)]
     pub not_checked_count: usize,
     /// The enabled instances.
     pub enabled_count: usize,
@@ -153,7 +152,6 @@ pub struct InstanceTotals {
     /// The instances that the service has lost.
     pub lost_count: usize,
     /// How many instances receive traffic, and why the others do not.
-    #[serde(default)]
     pub availability: InstanceAvailability,
 }
 
@@ -191,7 +189,6 @@ pub struct InstanceDetail {
     /// Whether it was drained.
     pub drained: bool,
     /// Whether its host is in maintenance.
-    #[serde(default)]
     pub in_maintenance: bool,
     /// The id of the client that registered it.
     pub client: CompactString,
@@ -391,20 +388,16 @@ pub struct DrainResponse {
     pub drained: bool,
     /// Whether `drained` is false only because the address still receives traffic in a namespace
     /// that the drain does not cover. Always false if the request names a namespace or a service.
-    #[serde(default)]
     pub in_use_elsewhere: bool,
     /// Whether `drained` is false because an instance is registered in Nacos during a migration, so
     /// that the subscribers there still get it.
-    #[serde(default)]
     pub registered_in_nacos: bool,
     /// The number of instances at this address. 0 if the instance had just left.
     pub instance_count: usize,
     /// The services of the drained instances. Empty after an undo.
-    #[serde(default)]
     pub services: Vec<ServiceName>,
     /// Up to 100 further services, of any namespace, that are not drained and still get calls at
     /// this address, or on this host. Those that the user may not read are left out.
-    #[serde(default)]
     pub other_services: Vec<ServiceName>,
     /// For a host: its maintenance, in the first of its namespaces.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -421,7 +414,6 @@ pub struct DrainProgress {
     /// How many milliseconds the drain took.
     pub elapsed_millis: Millis,
     /// The grace period that applied.
-    #[serde(default)]
     pub grace_millis: Millis,
     /// The first service whose drain is not confirmed. The clients below are those of this service.
     pub unconfirmed_service: Option<ServiceName>,
@@ -437,7 +429,6 @@ pub struct DrainProgress {
     /// The nodes that are down.
     pub down_nodes: Vec<CompactString>,
     /// The other registries that may list the instance. This cluster cannot see their subscribers.
-    #[serde(default)]
     pub unseen_origins: Vec<CompactString>,
     /// Why Nacos may keep the instance for longer, during a migration.
     pub warning: Option<String>,
@@ -458,6 +449,5 @@ pub struct WaitingClient {
     /// For how many milliseconds its acknowledgement has been missing.
     pub lag_millis: Millis,
     /// Whether its list is empty now. By default its SDK ignores that, and keeps the instance.
-    #[serde(default)]
     pub ignores_empty_list: bool,
 }

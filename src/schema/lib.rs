@@ -14,9 +14,9 @@
 //! and `after`, and has `next`. `docs/reference/openapi.json` is a snapshot of the description, in
 //! which each change of the API shows.
 //!
-//! The API only grows. A new member of a response needs `#[serde(default)]` or an `Option`, so that
-//! the commands still work with a node of the previous release. Leave a new member out of a request
-//! unless it is set, because an older node rejects it.
+//! The API only grows, so a command works with the nodes of later releases. A rolling upgrade also
+//! runs `status`, `health` and `cluster ok-to-stop` against older nodes, so a new member of their
+//! responses must be optional.
 //!
 //! A few responses are records that other crates store or send between nodes, such as
 //! `OriginStatus`. These derive their schemas where they are defined.

@@ -179,7 +179,6 @@ pub struct PlannedChange {
     /// Who wrote the version of a config that would end.
     pub previous_author: Option<String>,
     /// The gray releases of a config that keep running, so that their clients miss the change.
-    #[serde(default)]
     pub gray_releases: Vec<CompactString>,
     /// The listeners that would get another content. Null if they were not counted.
     pub affected_listeners: Option<AffectedClients>,

@@ -91,7 +91,6 @@ pub struct ServiceListEntry {
     /// The number of its instances, without those of linked sites.
     pub instance_count: usize,
     /// How many instances receive traffic, and why the others do not.
-    #[serde(default)]
     pub availability: InstanceAvailability,
     /// The number of its subscribers on all nodes.
     pub subscriber_count: usize,
@@ -108,7 +107,6 @@ pub struct ServiceSearchResult {
     /// Numbers of all services in the searched namespaces. Null if the user may not list them.
     pub totals: Option<ServiceTotals>,
     /// Whether the user may not read all services in the searched namespaces.
-    #[serde(default)]
     pub filtered_by_permissions: bool,
     /// The nodes that are not down but did not answer, so that their subscribers are not counted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -130,12 +128,10 @@ pub struct FoundService {
     /// The number of its healthy instances.
     pub healthy_count: usize,
     /// How many of the healthy instances are persistent, and probed by no node.
-    #[serde(default)]
     pub not_checked_count: usize,
     /// The number of instances that are healthy and enabled, and have a weight.
     pub ready_count: usize,
     /// How many instances receive traffic, and why the others do not.
-    #[serde(default)]
     pub availability: InstanceAvailability,
     /// The number of its subscribers on all nodes, if the search asked for it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -320,7 +316,6 @@ pub struct SubscriberList {
     /// The nodes that are not down but did not answer, so that their part is missing.
     pub unresponsive_nodes: Vec<CompactString>,
     /// The nodes that are down. A node that is only cut off may still have clients.
-    #[serde(default)]
     pub down_nodes: Vec<CompactString>,
 }
 
@@ -365,7 +360,6 @@ pub struct NamespaceEntry {
     /// Whether somebody created it. Clients may also use namespaces that nobody created.
     pub created: bool,
     /// Whether applications can use at least a part of it without credentials.
-    #[serde(default)]
     pub anonymous_access: bool,
 }
 

@@ -161,7 +161,7 @@ fn raft_messages_are_those_of_all_releases() {
     assert_unchanged("raft-messages", &samples);
 }
 
-/// This also covers the messages without a sample.
+/// This also covers the messages without a sample. A field may be deleted if its number is reserved.
 #[test]
 fn no_field_or_call_between_nodes_is_changed() {
     let mut all = Vec::new();
@@ -173,9 +173,27 @@ fn no_field_or_call_between_nodes_is_changed() {
             if line.starts_with(char::is_alphabetic) {
                 within = line;
             } else if line.contains(';') {
-                all.push(format!("{name} {within} {}", line.trim()).into_bytes());
+                all.push(format!("{name} {within} {}", line.trim()));
             }
         }
     }
-    assert_unchanged("fields", &all);
+
+    let is_reserved = |field: &str| {
+        let parts = field.split_once('{').zip(field.split_once(" = "));
+        parts.is_some_and(|((message, _), (_, number))| {
+            all.contains(&format!("{message}{{ reserved {number}"))
+        })
+    };
+    let lines = Vec::from_iter(all.iter().map(|line| BASE64_STANDARD.encode(line)));
+    for (release, released) in samples_of_releases("fields", &lines) {
+        for line in released.lines() {
+            let line = BASE64_STANDARD.decode(line).expect("Base64");
+            let line = String::from_utf8(line).expect("text");
+            assert!(
+                all.contains(&line) || is_reserved(&line),
+                "{} has `{line}`, which was changed",
+                release.display()
+            );
+        }
+    }
 }

@@ -466,10 +466,8 @@ pub struct ConfigListenersRequest {
     #[prost(string, tag = "3")]
     pub data_id: ::prost::alloc::string::String,
     /// Instead of one config: all that the clients at these addresses listen to.
-    #[prost(string, optional, tag = "4")]
-    pub address: ::core::option::Option<::prost::alloc::string::String>,
-    #[prost(string, repeated, tag = "5")]
-    pub more_addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(string, repeated, tag = "6")]
+    pub addresses: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ConfigListenersAnswer {

@@ -27,9 +27,6 @@ pub struct Hello {
     /// Name of the cluster.
     #[prost(string, tag = "2")]
     pub cluster: ::prost::alloc::string::String,
-    /// Unused. The channel binding prevents replay.
-    #[prost(bytes = "bytes", tag = "3")]
-    pub challenge: ::prost::bytes::Bytes,
     /// Main address of the node, `host:port`, as it says itself.
     #[prost(string, tag = "4")]
     pub address: ::prost::alloc::string::String,

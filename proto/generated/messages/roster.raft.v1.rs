@@ -239,7 +239,7 @@ pub struct AppendRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AppendAnswer {
-    #[prost(oneof = "append_answer::Result", tags = "1, 2, 3, 4")]
+    #[prost(oneof = "append_answer::Result", tags = "1, 3, 4")]
     pub result: ::core::option::Option<append_answer::Result>,
 }
 /// Nested message and enum types in `AppendAnswer`.
@@ -248,9 +248,6 @@ pub mod append_answer {
     pub enum Result {
         #[prost(message, tag = "1")]
         Taken(super::Taken),
-        /// Only the entries up to this one were appended.
-        #[prost(message, tag = "2")]
-        Partly(super::LogIdOrNone),
         /// The entry before the new ones differs from that of the leader.
         #[prost(message, tag = "3")]
         Conflict(super::Conflict),
@@ -373,11 +370,6 @@ pub struct ProbeLeaderRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ProbeLeaderAnswer {
-    /// Only earlier releases set these two.
-    #[prost(bool, tag = "1")]
-    pub is_refused: bool,
-    #[prost(bool, tag = "2")]
-    pub is_better_candidate: bool,
     /// Whether the called node finds the leader at fault, reaches the caller, and is no better candidate.
     #[prost(bool, tag = "3")]
     pub supports: bool,

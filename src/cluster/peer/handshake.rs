@@ -387,7 +387,6 @@ impl NodeCredentials {
             cluster: self.cluster.as_str().into(),
             address: self.address.as_str().into(),
             incarnation: Some(encode_incarnation(self.this)),
-            ..proto::Hello::default()
         };
         hello.encode_to_vec().into()
     }

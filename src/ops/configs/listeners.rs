@@ -226,7 +226,7 @@ impl ConfigOps<'_> {
         address: String,
     ) -> Vec<(CompactString, ConfigListener)> {
         let request = ConfigListenersRequest {
-            address: Some(address),
+            addresses: vec![address],
             ..Default::default()
         };
 
@@ -268,15 +268,14 @@ impl ConfigOps<'_> {
     pub async fn of_hosts(
         self,
         principal: &Principal,
-        mut hosts: BTreeSet<String>,
+        hosts: BTreeSet<String>,
     ) -> Result<ServiceConfigs, OpsError> {
         if hosts.is_empty() {
             return Ok(ServiceConfigs::default());
         }
 
         let request = ConfigListenersRequest {
-            address: hosts.pop_first(),
-            more_addresses: hosts.into_iter().collect(),
+            addresses: hosts.into_iter().collect(),
             ..Default::default()
         };
         let Gathered {
@@ -323,7 +322,7 @@ impl ConfigOps<'_> {
         let table = self.ops.connections.listeners();
         let now = self.ops.connections.runtime().clock().tick();
 
-        let listeners = if request.address.is_none() {
+        let listeners = if request.addresses.is_empty() {
             let key = ConfigKey {
                 namespace: request.namespace.into(),
                 group: request.group.into(),
@@ -331,7 +330,7 @@ impl ConfigOps<'_> {
             };
             table.of_config(now, &key)
         } else {
-            let addresses = request.address.iter().chain(&request.more_addresses);
+            let addresses = request.addresses.iter();
             addresses
                 .flat_map(|address| table.at_address(now, address))
                 .collect()

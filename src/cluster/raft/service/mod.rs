@@ -413,7 +413,6 @@ impl Raft for RaftService {
                 .0
                 .node
                 .decide(|it, now| it.supports(now, vote, candidate)),
-            ..proto::ProbeLeaderAnswer::default()
         }))
     }
 

@@ -499,7 +499,6 @@ fn decode_append(
     Ok(
         match answer.result.ok_or(MessageError::Missing("an answer"))? {
             Answer::Taken(_) => Ok(last),
-            Answer::Partly(up_to) => Ok(up_to.id.map(decode_log_id).clamp(previous, last)),
             Answer::Conflict(_) => {
                 let log_id =
                     previous.ok_or(MessageError::Range("a conflict before the first entry"))?;
