@@ -1,6 +1,6 @@
 # Common commands. Every change must pass `make verify`.
 
-.PHONY: run verify verify-all test fix book manifests origins-measure liveness-measure frameworks-measure compare bench bench-baseline fuzz sim chaos release audit
+.PHONY: run verify verify-all test fix book manifests origins-measure liveness-measure frameworks-measure compare bench fuzz sim chaos release audit
 
 run: ## start three nodes on this machine
 	cargo run -- dev
@@ -9,7 +9,7 @@ verify: ## all checks that a change must pass
 	.ci/run
 
 SUITES ?= all
-verify-all: ## the gate and all slow suites, or only some: SUITES="kubernetes upgrade"
+verify-all: ## all tiers, or only some tiers and suites: SUITES="deep upgrade"
 	.ci/run $(SUITES)
 
 test: ## the tests that only need Rust
@@ -49,11 +49,6 @@ compare: ## measure this server beside r-nacos and etcd, then its growth; ARGS=-
 
 bench: ## compare this server with minimal servers
 	cargo bench --features load --bench floor
-
-bench-baseline: ## build an older Roster, and compare the cost of requests, pushes and a fleet with it
-	benches/baseline/build
-	cargo bench --features load --bench floor -- --baseline target/baseline/roster \
-		--only register --only first --only HTTP --only query --only push --only fleet
 
 FUZZ_SECONDS ?= 60
 fuzz: ## fuzz each target for FUZZ_SECONDS; needs cargo-fuzz

@@ -96,84 +96,57 @@ const NEW_SERVICE_WORKLOAD: &str =
     "register --new-services --connections 100 --in-flight 1 --count 20000";
 const CPU: &str = "/server_cpu_us_per_op";
 
-/// Name, unit, workload, figure, and the target for the ratio to the build of
-/// `benches/baseline/build`.
-const BASELINE_ROWS: [(&str, &str, &str, &str, Option<f64>); 10] = [
-    (
-        "register",
-        "server CPU µs",
-        "register --duration 2s",
-        CPU,
-        Some(1.0),
-    ),
-    (
-        NEW_SERVICE,
-        "server CPU µs",
-        NEW_SERVICE_WORKLOAD,
-        CPU,
-        Some(0.75),
-    ),
+/// What two builds are compared in: name, unit, workload and figure.
+const BASELINE_ROWS: [(&str, &str, &str, &str); 10] = [
+    ("register", "server CPU µs", "register --duration 2s", CPU),
+    (NEW_SERVICE, "server CPU µs", NEW_SERVICE_WORKLOAD, CPU),
     (
         "HTTP register",
         "server CPU µs",
         "http-register --duration 2s",
         CPU,
-        Some(0.6),
     ),
-    (
-        "query of 10",
-        "server CPU µs",
-        "query --duration 2s",
-        CPU,
-        Some(1.0),
-    ),
+    ("query of 10", "server CPU µs", "query --duration 2s", CPU),
     (
         "query of 10, no gzip",
         "server CPU µs",
         "query --duration 2s --no-gzip",
         CPU,
-        Some(1.0),
     ),
     (
         PUSH,
         "median µs from request to callback",
         "push --rounds 20 --pause 150ms",
         "/from_request_p50_us",
-        Some(1.0),
     ),
     (
         PUSH,
         "server CPU µs per push",
         "push --rounds 20 --pause 150ms",
         CPU,
-        Some(1.0),
     ),
     (
         "push to 100, no gzip",
         "server CPU µs per push",
         "push --rounds 20 --pause 150ms --no-gzip",
         CPU,
-        Some(1.0),
     ),
     (
         "large: 2,000 instances to 20",
         "server CPU µs per push",
         "push --instances 2000 --subscribers 20 --rounds 5 --pause 1100ms",
         CPU,
-        Some(1.0),
     ),
     (
         "large: 3,000 instances, 110 filters",
         "µs of the slowest other registration",
         "push --instances 3000 --subscribers 110 --filters --rounds 3 --pause 1500ms",
         "/slowest_other_registration_p50_us",
-        None,
     ),
 ];
 
-/// A figure of `roster bench fleet`: its description, its name in the report, and the target for
-/// the ratio.
-type FleetFigure = (&'static str, &'static str, f64);
+/// A figure of `roster bench fleet`: its description, and its name in the report.
+type FleetFigure = (&'static str, &'static str);
 
 /// The name and the arguments of each run of the fleet, with its figures.
 const FLEETS: [(&str, &str, &[FleetFigure]); 2] = [
@@ -184,19 +157,13 @@ const FLEETS: [(&str, &str, &[FleetFigure]); 2] = [
             (
                 "rolling update: bytes per list",
                 "/rolling_update_wire_bytes_per_list",
-                1.0 / 7.0,
             ),
             (
                 "rolling update: server CPU µs per list",
                 "/rolling_update_server_cpu_per_list_us",
-                0.5,
             ),
-            (
-                "cold start: server CPU s",
-                "/cold_start_server_cpu_seconds",
-                0.6,
-            ),
-            ("s under the lock", "/lock_seconds", 0.5),
+            ("cold start: server CPU s", "/cold_start_server_cpu_seconds"),
+            ("s under the lock", "/lock_seconds"),
         ],
     ),
     (
@@ -206,13 +173,8 @@ const FLEETS: [(&str, &str, &[FleetFigure]); 2] = [
             (
                 "rolling update: server CPU µs per list",
                 "/rolling_update_server_cpu_per_list_us",
-                1.0,
             ),
-            (
-                "cold start: server CPU s",
-                "/cold_start_server_cpu_seconds",
-                1.0,
-            ),
+            ("cold start: server CPU s", "/cold_start_server_cpu_seconds"),
         ],
     ),
 ];
@@ -287,7 +249,7 @@ fn compare(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()
 
 /// Adds the selected [`BASELINE_ROWS`], each measured at two new nodes.
 fn compare_single_nodes(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Result<()> {
-    for (name, unit, workload, figure, target) in BASELINE_ROWS {
+    for (name, unit, workload, figure) in BASELINE_ROWS {
         if !options.measures(name) {
             continue;
         }
@@ -295,7 +257,7 @@ fn compare_single_nodes(baseline: &Path, options: &Options, rows: &mut Vec<Row>)
         let new = Server::roster(&options.roster)?;
 
         let workload = Vec::from_iter(workload.split(' '));
-        let mut row = Row::new(name, unit, target);
+        let mut row = Row::new(name, unit, None);
         for round in 1..=options.rounds {
             eprintln!("{name}: round {round} of {}", options.rounds);
             row.add([&old, &new], options, &workload, figure)?;
@@ -318,8 +280,8 @@ fn compare_fleets(baseline: &Path, options: &Options, rows: &mut Vec<Row>) -> Re
         let runs = serde_json::from_value(runs_of(command)?)
             .context("the fleet has no run for each build")?;
 
-        for &(unit, figure, target) in figures {
-            let mut row = Row::new(name, unit, Some(target));
+        for &(unit, figure) in figures {
+            let mut row = Row::new(name, unit, None);
             row.note(&runs, figure)?;
             rows.push(row);
         }

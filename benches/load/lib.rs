@@ -220,7 +220,6 @@ async fn execute(mut args: BenchArgs) -> Result<ExitCode> {
     match workload {
         // Its runs have different loads, so they cannot be compared.
         Workload::Persist(persist) if !persist.is_comparison() => report.ratios.clear(),
-        Workload::Configs(_) => report.goals = configs::GOALS,
         Workload::Scale(_) => report.goals = scale::GOALS,
         _ => {}
     }

@@ -41,9 +41,9 @@ pub(crate) struct BenchReport {
     /// The values of each later run divided by those of the first run.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub ratios: Vec<Map<String, Value>>,
-    /// The targets of some figures.
+    /// The upper limits that some figures should meet.
     #[serde(skip)]
-    pub goals: &'static [(&'static str, Goal)],
+    pub goals: &'static [(&'static str, f64)],
 }
 
 #[derive(Serialize)]
@@ -51,15 +51,6 @@ struct JsonReport<'a> {
     #[serde(flatten)]
     report: &'a BenchReport,
     verdict: Verdict,
-}
-
-/// The upper limit that a figure should meet.
-#[derive(Clone, Copy)]
-pub(crate) enum Goal {
-    /// A limit for the figure itself.
-    Value(f64),
-    /// A limit for its ratio to the first run.
-    Ratio(f64),
 }
 
 /// The results of one run. The names of additional figures contain their unit.
@@ -380,11 +371,8 @@ impl BenchReport {
             }
         }
 
-        if let Some((_, goal)) = self.goals.iter().find(|(key, _)| *key == name) {
-            row.push(match goal {
-                Goal::Value(limit) => format!("≤ {}", format_value(name, *limit)),
-                Goal::Ratio(limit) => format!("≤ {limit:.2} ×"),
-            });
+        if let Some((_, limit)) = self.goals.iter().find(|(key, _)| *key == name) {
+            row.push(format!("≤ {}", format_value(name, *limit)));
         }
         row
     }

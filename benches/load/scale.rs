@@ -16,19 +16,19 @@ use super::{
     hold,
     persist::TemporaryCluster,
     query,
-    report::{Goal, RunResult, per},
+    report::{RunResult, per},
     session::BenchSession,
 };
 
 /// The highest good value of each figure, for the default sizes on two cores.
-pub(crate) const GOALS: &[(&str, Goal)] = &[
-    ("idle_rss_bytes", Goal::Value(20_971_520.0)),
-    ("load_slowest_registration_us", Goal::Value(50_000.0)),
-    ("rss_bytes_per_instance", Goal::Value(400.0)),
-    ("change_cpu_percent", Goal::Value(1.0)),
-    ("change_disk_bytes_per_second", Goal::Value(100_000.0)),
-    ("change_slowest_query_us", Goal::Value(20_000.0)),
-    ("loss_slowest_query_us", Goal::Value(20_000.0)),
+pub(crate) const GOALS: &[(&str, f64)] = &[
+    ("idle_rss_bytes", 20_971_520.0),
+    ("load_slowest_registration_us", 50_000.0),
+    ("rss_bytes_per_instance", 400.0),
+    ("change_cpu_percent", 1.0),
+    ("change_disk_bytes_per_second", 100_000.0),
+    ("change_slowest_query_us", 20_000.0),
+    ("loss_slowest_query_us", 20_000.0),
 ];
 /// Pause between two changes.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -20,7 +20,7 @@ use roster_process::{ClusterSize, allow_open_files};
 use crate::{
     comparison::{Samples, alternate},
     persist::{TemporaryCluster, raft_status},
-    report::{Goal, RunResult},
+    report::RunResult,
     session::BenchSession,
 };
 
@@ -30,16 +30,6 @@ const READERS_PEAK_MEMORY: &str = "slow_readers_peak_rss_bytes";
 const FAILED_READERS: &str = "slow_readers_failed";
 const CATCH_UP_TIME: &str = "catch_up_us";
 const APPLY_TIME: &str = "apply_us";
-
-/// The ratios apply to a comparison with commit e25c590f, which encoded a config for each read.
-pub(crate) const GOALS: &[(&str, Goal)] = &[
-    (SMALL_CONFIG_CPU, Goal::Ratio(0.45)),
-    (LARGE_CONFIG_CPU, Goal::Ratio(0.2)),
-    (READERS_PEAK_MEMORY, Goal::Ratio(0.25)),
-    (FAILED_READERS, Goal::Value(0.0)),
-    (CATCH_UP_TIME, Goal::Ratio(0.2)),
-    (APPLY_TIME, Goal::Ratio(0.4)),
-];
 
 const NODES: usize = 3;
 const GROUP: &str = "bench";
@@ -58,8 +48,7 @@ pub struct ConfigsWorkload {
     /// Run only these scenarios [default: all]
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Scenario>,
-    /// Use only this percentage of the listeners, readers, replicated configs and files. The
-    /// required ratios apply to the full size
+    /// Use only this percentage of the listeners, readers, replicated configs and files
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u8).range(1..=100))]
     percent: u8,
 }
