@@ -1,7 +1,7 @@
 # syntax=docker/dockerfile:1
 # Builds an image with one node. Run this in the root of the repository:
 #
-#     docker build -f deploy/Dockerfile -t roster:1.0.0-rc.3 .
+#     docker build -f deploy/Dockerfile -t roster:1.0.0-rc.4 .
 #
 # With `--build-arg BINARY=packaged` nothing is compiled. The image then gets the binary of a release, which you have put into
 # target/binaries/amd64 or target/binaries/arm64.

@@ -181,7 +181,7 @@ spec:
             app.kubernetes.io/instance: roster
       containers:
       - name: roster
-        image: roster:1.0.0-rc.3
+        image: roster:1.0.0-rc.4
         imagePullPolicy: IfNotPresent
         env:
         - name: POD_NAME

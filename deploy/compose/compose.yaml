@@ -11,7 +11,7 @@
 name: roster
 
 x-node: &node
-  image: ${ROSTER_IMAGE:-roster:1.0.0-rc.3}
+  image: ${ROSTER_IMAGE:-roster:1.0.0-rc.4}
   build:
     context: ../..
     dockerfile: deploy/Dockerfile

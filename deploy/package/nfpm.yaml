@@ -1,7 +1,7 @@
 # The deb and the rpm. `pack` collects the files, sets the variables, and runs nFPM in that directory.
 name: roster
 arch: ${ARCH}
-# nFPM writes 1.0.0-rc.3 as 1.0.0~rc.3, which dpkg and rpm order before 1.0.0.
+# nFPM writes 1.0.0-rc.4 as 1.0.0~rc.4, which dpkg and rpm order before 1.0.0.
 version: ${VERSION}
 release: 1
 section: net

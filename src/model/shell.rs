@@ -2,16 +2,10 @@
 
 use std::fmt::{self, Display};
 
-/// Puts a word into single quotes, unless all its characters are harmless in a shell.
+/// Quotes a word, unless all its characters are harmless in a shell.
 pub fn shell_quote(word: &str) -> String {
-    let is_harmless = word
-        .chars()
-        .all(|c| c.is_alphanumeric() || "-_.:@/[]".contains(c));
-    if is_harmless && !word.is_empty() {
-        word.to_owned()
-    } else {
-        format!("'{}'", word.replace('\'', r"'\''"))
-    }
+    let quoted = shlex::Quoter::new().allow_nul(true).quote(word);
+    quoted.expect("only a NUL can fail").into_owned()
 }
 
 /// A `roster` command that a message suggests. Users choose the names in it, so neither the shell nor

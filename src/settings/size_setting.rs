@@ -2,6 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
+use bytesize::{ByteSize, ParseOptions};
 use roster_model::{QuotaTable, QuotaTableError};
 use serde::{Deserialize, Deserializer, de};
 use thiserror::Error;
@@ -10,20 +11,8 @@ use toml::Value;
 pub(crate) const KIB: usize = 1 << 10;
 pub(crate) const MIB: usize = 1 << 20;
 
-/// The units and their bytes. A size is printed with the first that divides it.
-const UNITS: [(&str, usize); 10] = [
-    ("GiB", 1 << 30),
-    ("MiB", MIB),
-    ("KiB", KIB),
-    ("B", 1),
-    ("kB", 1_000),
-    ("MB", 1_000_000),
-    ("GB", 1_000_000_000),
-    // As in Kubernetes. Its `M` is missing, because that means MiB to a JVM.
-    ("Ki", KIB),
-    ("Mi", MIB),
-    ("Gi", 1 << 30),
-];
+/// A size is printed with the first unit that divides it.
+const UNITS: [(&str, usize); 3] = [("GiB", 1 << 30), ("MiB", MIB), ("KiB", KIB)];
 
 /// A number of bytes in a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd)]
@@ -41,19 +30,15 @@ impl FromStr for SizeSetting {
     type Err = SizeError;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let illegal = || SizeError(text.to_owned());
-        let number = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
-        let unit = match &text[number.len()..] {
-            "" => "B",
-            unit => unit,
-        };
+        // `M` is MB in Kubernetes, and MiB to a JVM.
+        let size = ParseOptions::default().reject_short_units().parse(text);
 
-        let number: usize = number.trim().parse().map_err(|_| illegal())?;
-        let (_, factor) = UNITS
-            .into_iter()
-            .find(|(name, _)| name.eq_ignore_ascii_case(unit))
-            .ok_or_else(illegal)?;
-        number.checked_mul(factor).map(Self).ok_or_else(illegal)
+        // The parser rounds fractions down, and saturates.
+        size.ok()
+            .filter(|size| *size < ByteSize::MAX && !text.contains('.'))
+            .and_then(|size| size.as_u64().try_into().ok())
+            .map(Self)
+            .ok_or_else(|| SizeError(text.to_owned()))
     }
 }
 

@@ -1182,11 +1182,11 @@ mod tests {
         };
         assert_eq!(
             of("", "orders", "[::1]:80"),
-            "roster explain orders [::1]:80"
+            "roster explain orders '[::1]:80'"
         );
         assert_eq!(
             of("shop", "it's;reboot", ""),
-            r"roster explain 'it'\''s;reboot' --group shop"
+            r#"roster explain "it's;reboot" --group shop"#
         );
     }
 
