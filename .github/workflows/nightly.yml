@@ -13,10 +13,10 @@ jobs:
     outputs:
       suites: ${{ steps.list.outputs.suites }}
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
     - id: list
       shell: bash
-      run: .ci/run --list | jq --raw-input --null-input --raw-output '"suites=\([inputs])"' >> "$GITHUB_OUTPUT"
+      run: .ci/run --list deep interop release | jq --raw-input --null-input --raw-output '"suites=\([inputs])"' >> "$GITHUB_OUTPUT"
 
   suite:
     needs: list

@@ -16,7 +16,7 @@ jobs:
       version: ${{ steps.names.outputs.version }}
       image: ${{ steps.names.outputs.image }}
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
     - name: The tag is the version of the code
       id: names
       run: |
@@ -30,13 +30,13 @@ jobs:
     needs: names
     uses: ./.github/workflows/suites.yml
 
-  # The slow tests, a chaos run, and the suites that test the packages. The other slow suites run each night, and do not block a release.
+  # The slow tests, a chaos run, and the suites that test the packages. The other suites run each night, and do not block a release.
   suite:
     needs: names
     strategy:
       fail-fast: false
       matrix:
-        suite: [slow, chaos, glibc, arm64, systemd]
+        suite: [slow, chaos, packages, systemd]
     uses: ./.github/workflows/suites.yml
     with:
       suite: ${{ matrix.suite }}
@@ -51,15 +51,15 @@ jobs:
     runs-on: ${{ matrix.os }}
     timeout-minutes: 240
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
       with: {persist-credentials: false}
-    - uses: actions/setup-go@v6
+    - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
       with: {go-version: "1.26", cache: false}
     - run: rustup toolchain install
     - run: make release
       env:
         IMAGE: ${{ needs.names.outputs.image }}
-    - uses: actions/upload-artifact@v4
+    - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
       with:
         name: dist-${{ matrix.os }}
         path: target/dist/roster*
@@ -76,16 +76,16 @@ jobs:
       VERSION: ${{ needs.names.outputs.version }}
       IMAGE: ${{ needs.names.outputs.image }}:${{ needs.names.outputs.version }}
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
       with: {persist-credentials: false}
-    - uses: actions/download-artifact@v4
+    - uses: actions/download-artifact@d3f86a106a0bac45b974a628896c90dbdf5c8093 # v4.3.0
       with:
         pattern: dist-*
         path: dist
         merge-multiple: true
-    - uses: docker/setup-qemu-action@v3
-    - uses: docker/setup-buildx-action@v3
-    - uses: docker/login-action@v3
+    - uses: docker/setup-qemu-action@c7c53464625b32c7a7e944ae62b3e17d2b600130 # v3.7.0
+    - uses: docker/setup-buildx-action@8d2750c68a42422c14e847fe6c8ac0403b4cbd6f # v3.12.0
+    - uses: docker/login-action@c94ce9fb468520275223c153574b00df6fe4bcc9 # v3.7.0
       with:
         registry: ghcr.io
         username: ${{ github.actor }}

@@ -4,7 +4,7 @@ on:
   workflow_call:
     inputs:
       suite:
-        description: A slow suite. Without one, the gate runs.
+        description: A suite or a tier. Without one, the gate runs.
         type: string
         default: ""
       os:
@@ -18,7 +18,7 @@ jobs:
     runs-on: ${{ inputs.os }}
     timeout-minutes: 360
     steps:
-    - uses: actions/checkout@v5
+    - uses: actions/checkout@fbc6f3992d24b796d5a048ff273f7fcc4a7b6c09 # v5.1.0
       with:
         # Some suites build the commit of the last release.
         fetch-depth: 0
@@ -32,23 +32,23 @@ jobs:
         # Tests start programs of the checkout as other users.
         chmod o+x "$HOME"
         rustup toolchain install
-    - uses: actions/setup-python@v6
+    - uses: actions/setup-python@ece7cb06caefa5fff74198d8649806c4678c61a1 # v6.3.0
       with: {python-version: "3.11"}
-    - uses: actions/setup-java@v5
+    - uses: actions/setup-java@b6effb05e454b25005698d916606bdc6ffcbf961 # v5.7.0
       with: {distribution: temurin, java-version: "17"}
-    - uses: actions/setup-node@v5
+    - uses: actions/setup-node@a0853c24544627f65ddf259abe73b1d18a591444 # v5.0.0
       with: {node-version: "20"}
-    - uses: actions/setup-go@v6
+    - uses: actions/setup-go@924ae3a1cded613372ab5595356fb5720e22ba16 # v6.5.0
       with: {go-version: "1.26", cache: false}
-    - uses: mamba-org/setup-micromamba@v2
+    - uses: mamba-org/setup-micromamba@add3a49764cedee8ee24e82dfde87f5bc2914462 # v2.0.7
       with: {init-shell: none, post-cleanup: none}
 
     # A repository has 10 GB for caches, which is too little for one per suite. So only the gate saves them.
-    - uses: Swatinem/rust-cache@v2
+    - uses: Swatinem/rust-cache@d1527c8f67ef9af357290475d4af4b0fab8f12e0 # v2.9.3
       with:
         shared-key: ${{ inputs.os }}
         save-if: ${{ inputs.suite == '' && github.ref == 'refs/heads/main' }}
-    - uses: actions/cache/restore@v4
+    - uses: actions/cache/restore@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
       id: libraries
       with:
         key: libraries-${{ inputs.os }}-${{ hashFiles('tests/system/clients/*/pom.xml', 'tests/system/clients/*/go.sum') }}
@@ -68,7 +68,7 @@ jobs:
     - name: Let the caches read what root has written
       if: inputs.suite == ''
       run: sudo chown -R "$USER" "$HOME"
-    - uses: actions/cache/save@v4
+    - uses: actions/cache/save@0057852bfaa89a56745cba8c7296529d2fc39830 # v4.3.0
       if: inputs.suite == '' && github.ref == 'refs/heads/main' && steps.libraries.outputs.cache-hit != 'true'
       with:
         key: ${{ steps.libraries.outputs.cache-primary-key }}
@@ -81,7 +81,7 @@ jobs:
       run: |
         sudo find /tmp fuzz -type f -size -50M \( -name '*.log' -o -name 'report.*' -o -path 'fuzz/artifacts/*' \) -print0 |
           sudo tar --null --files-from - -czf logs.tar.gz
-    - uses: actions/upload-artifact@v4
+    - uses: actions/upload-artifact@ea165f8d65b6e75b540449e92b4886f43607fa02 # v4.6.2
       if: failure()
       with:
         name: logs-${{ inputs.suite || 'gate' }}-${{ inputs.os }}-${{ github.run_attempt }}
