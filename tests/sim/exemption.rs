@@ -52,6 +52,9 @@ pub enum Exemption {
     /// No other member was out of reach during the lease, but less than a node lease ago the node
     /// lost one, or a node resumed from a pause. The client may first have turned to that one.
     MemberRecentlyLost,
+    /// The same after a one-way cut. The node receives the member until that gives up its stream,
+    /// so the loss counts from then, and not from the start of the cut.
+    StreamRecentlyLost,
     /// Another fault has delayed the start of the lease, or has stopped its clock.
     LeaseBeganLate,
     /// No majority can confirm the death of the owner.

@@ -60,6 +60,7 @@ controls! {
     ImportDuringFault => the_loss_of_all_imports,
     LeaseExtended => a_member_that_falls_silent_during_a_lease,
     MemberRecentlyLost => a_restart_of_a_member_before_a_lease,
+    StreamRecentlyLost => a_one_way_cut_before_a_lease,
     LeaseBeganLate => a_pause_during_a_lease,
     NoQuorum => a_provider_that_dies_with_most_nodes,
     CutOff => a_provider_that_has_crossed_a_cut,
@@ -305,6 +306,15 @@ fn a_restart_of_a_member_before_a_lease(seed: u64) -> Scene {
         .crash(0, SECOND, 1)
         .act(12 * SECOND, 0, Act::Move)
         .act(12 * SECOND, 0, Act::Die)
+}
+
+fn a_one_way_cut_before_a_lease(seed: u64) -> Scene {
+    let scene = Scene::new(seed, 3, &[Java]);
+    let (from, to) = (scene.host(1), scene.host(2));
+    scene
+        .fault(0, 10 * SECOND, Fault::Cut { from, to })
+        .act(21 * SECOND, 0, Act::Move)
+        .act(21 * SECOND, 0, Act::Die)
 }
 
 fn a_pause_during_a_lease(seed: u64) -> Scene {

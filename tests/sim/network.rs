@@ -37,6 +37,8 @@ pub struct Link {
     pub stream: Stream,
     pub failures: u32,
     pub in_flight: u32,
+    /// When the sender last gave up a stream that still delivered, because the way back was cut.
+    pub abandoned_at: Option<Micros>,
     last_arrival: Micros,
     pub held: Vec<(Incarnation, Message)>,
 }
@@ -85,6 +87,7 @@ impl Network {
                 stream: Stream::Closed,
                 failures: 0,
                 in_flight: 0,
+                abandoned_at: None,
                 last_arrival: 0,
                 held: Vec::new(),
             }

@@ -356,3 +356,26 @@ fn a_member_that_is_first_known_from_a_report_extends_no_later_lease() {
 
     assert_eq!(run::run(plan).failure, None);
 }
+
+/// A rule of the checker: both leftovers end as replaced, and neither has outlived the process.
+#[test]
+fn a_smaller_batch_after_two_moves_is_no_end_of_a_connection() {
+    let clients = [Python, Eager, Eager, Eager, Java, Eager, Eager];
+    let plan = &mut empty_plan(
+        20779,
+        Theme::Handover,
+        &[11, 10, -10],
+        &clients,
+        2,
+        86_000_000,
+    );
+
+    act(plan, 9_498_000, 2, Act::Begin);
+    act(plan, 9_908_000, 2, publish(1, &[80, 82]));
+
+    act(plan, 31_299_000, 2, Act::Blip);
+    fault(plan, 38_023_000, 900_000, Fault::Wipe { host: 0 });
+    act(plan, 77_597_000, 2, publish(1, &[80]));
+
+    assert_eq!(run::run(plan).failure, None);
+}

@@ -282,6 +282,9 @@ impl World {
         };
         let dead = other || self.network.is_cut(from, to) || target.paused > 0;
         if dead && self.network.link(from, to).number == stream {
+            if self.network.link(from, to).cuts == 0 && self.network.is_cut(from, to) {
+                self.network.link_mut(from, to).abandoned_at = Some(self.now);
+            }
             self.break_stream(from, to);
         }
     }

@@ -101,9 +101,15 @@ fn check_records(world: &World, witness: NodeId, events: &[Event]) -> Result<(),
                 if has_outlived && clients.is_empty() && is_cleanup(cause) {
                     return Err(format!("{what}, although it saw a later connection end"));
                 }
-                if *cause != Cause::Instead {
+
+                // Only the newest connection counts. A process that has merely dropped this address
+                // from its batch has not ended.
+                if !successors(world, client).any(|later| clients.contains_key(later)) {
+                    let has_ended = !matches!(cause.original(), Cause::Instead | Cause::Replaced);
                     for (other, has_outlived) in clients {
-                        *has_outlived |= successors(world, other).any(|later| later == client);
+                        if successors(world, other).any(|later| later == client) {
+                            *has_outlived = has_ended;
+                        }
                     }
                 }
             }

@@ -136,6 +136,9 @@ pub fn overdue_after_connection(
         .map(|other| oracle.last_disrupted(host, other))
         .chain(resumes)
         .fold(0, Micros::max);
+    let last_abandoned = (0..world.hosts.len())
+        .filter_map(|other| world.network.link(other, host).abandoned_at)
+        .max();
     let missed_owner = oracle.had_trouble(host, owner, end);
     let has_other_fault = has_other_fault(world, host, owner, end);
     let missed_close = !is_node_lost
@@ -166,6 +169,11 @@ pub fn overdue_after_connection(
         MARGIN
     };
     let before = |deadline: Micros| now <= deadline + margin;
+    let was_lost_recently = |at: Micros| {
+        !missed_member
+            && hold.length > 0
+            && before(at.min(hold.until) + WorstCase::NodeLost.bound(kind))
+    };
 
     let is_exempt = world.try_exemptions(&[
         (
@@ -177,11 +185,10 @@ pub fn overdue_after_connection(
             missed_member && hold.length > 0 && before(hold.until.min(recovered) + kind.lease()),
         ),
         // The client may first turn to a member that was lost shortly before its lease began.
+        (Exemption::MemberRecentlyLost, was_lost_recently(last_loss)),
         (
-            Exemption::MemberRecentlyLost,
-            !missed_member
-                && hold.length > 0
-                && before(last_loss.min(hold.until) + WorstCase::NodeLost.bound(kind)),
+            Exemption::StreamRecentlyLost,
+            !was_lost_recently(last_loss) && last_abandoned.is_some_and(was_lost_recently),
         ),
         (
             Exemption::LeaseBeganLate,
