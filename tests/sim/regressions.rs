@@ -379,3 +379,27 @@ fn a_smaller_batch_after_two_moves_is_no_end_of_a_connection() {
 
     assert_eq!(run::run(plan).failure, None);
 }
+
+#[test]
+fn an_address_that_a_restarted_provider_leaves_out_keeps_the_cause_of_its_exit() {
+    let clients = [Python, Eager, Eager, Eager, Java, Eager, Eager];
+    let plan = &mut empty_plan(
+        20779,
+        Theme::Handover,
+        &[11, 10, -10],
+        &clients,
+        2,
+        86_000_000,
+    );
+
+    act(plan, 9_498_000, 2, Act::Begin);
+    act(plan, 9_908_000, 2, publish(1, &[80, 82]));
+
+    act(plan, 31_299_000, 2, Act::Blip);
+    act(plan, 54_826_000, 2, Act::Blip);
+    act(plan, 60_183_000, 2, Act::Quit);
+    act(plan, 64_161_000, 2, Act::Begin);
+    act(plan, 77_597_000, 2, publish(1, &[80]));
+
+    assert_eq!(run::run(plan).failure, None);
+}

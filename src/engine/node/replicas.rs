@@ -1,7 +1,10 @@
 //! Replicas of publications that other nodes own. They enter the same registry as local ones.
 
+use std::collections::BTreeSet;
+
 use roster_model::{
-    Cause, ClientId, Now, PublicationId, PublicationState, ServiceKey, Tick, Version, limits,
+    Cause, ClientId, Instance, Now, PublicationId, PublicationState, ServiceKey, Tick, Version,
+    limits,
 };
 
 use crate::{
@@ -198,7 +201,11 @@ impl Node {
             original => original.is_lease_over() && !cause.is_of_predecessor(),
         };
         let publisher = self.registry.publisher(service, client)?;
-        let is_back = Distro::find_successor(service, &publisher, &self.registry).is_some();
+        // A program that is back with a smaller batch has still lost its other addresses.
+        let is_back = Distro::find_successor(service, &publisher, &self.registry)
+            .and_then(|successor| self.registry.client_no(&successor))
+            .and_then(|successor| self.registry.publisher(service, successor))
+            .is_some_and(|successor| has_all_addresses(&successor, &publisher));
         (is_cleanup && !is_back).then(|| noted.clone())
     }
 
@@ -216,7 +223,7 @@ impl Node {
             .registry
             .overlapping(service, &client.id, removed.instances())
         {
-            if other.client.attributes() == client.attributes() && other.order() < removed.order() {
+            if is_predecessor(&other, removed) {
                 let id = PublicationId {
                     client: other.client.id.clone(),
                     service: self.registry.service(service).key.clone(),
@@ -229,6 +236,23 @@ impl Node {
                     (service, other.client.number),
                     (is_reachable.then_some(now), cause.clone()),
                 );
+            }
+        }
+    }
+
+    /// Forgets the noted causes of the older publications that `overwritten` had fully replaced.
+    /// Their program was back, so an address that it drops now is not lost for those causes.
+    fn forget_successor_ends(&mut self, service: ServiceNo, overwritten: &Publisher) {
+        if self.successor_ends.is_empty() {
+            return;
+        }
+        let client = &overwritten.client;
+        for other in self
+            .registry
+            .overlapping(service, &client.id, overwritten.instances())
+        {
+            if is_predecessor(&other, overwritten) && has_all_addresses(overwritten, &other) {
+                self.successor_ends.remove(&(service, other.client.number));
             }
         }
     }
@@ -256,6 +280,8 @@ impl Node {
                 self.kept_ranks.remove(&(service, ended.client.number));
                 predecessor_cause = Cause::after_successor(cause);
                 self.note_successor_end(now.tick, service, &ended, &predecessor_cause);
+            } else {
+                self.forget_successor_ends(service, &ended);
             }
 
             self.address_reuse.forget(service, &ended, &self.registry);
@@ -332,4 +358,16 @@ impl Node {
                 .watch(now.tick, location.0, location.1, &self.registry);
         }
     }
+}
+
+/// Whether the program of `later` seems to have published `earlier` over a former connection.
+fn is_predecessor(earlier: &Publisher, later: &Publisher) -> bool {
+    earlier.client.attributes() == later.client.attributes() && earlier.order() < later.order()
+}
+
+/// Whether `publisher` has an instance at each address of `other`.
+fn has_all_addresses(publisher: &Publisher, other: &Publisher) -> bool {
+    let addresses = BTreeSet::from_iter(publisher.instances().iter().map(Instance::address));
+    let mut wanted = other.instances().iter();
+    wanted.all(|instance| addresses.contains(&instance.address()))
 }
