@@ -10,7 +10,7 @@ from harness.waiting import wait_for_value
 
 def test_three_nodes(stage, roster, tmp_path):
     installed = shutil.copy(roster, tmp_path)
-    script = f"cd '{tmp_path}' && exec ./roster dev"
+    script = f"cd '{tmp_path}' && exec '{installed}' dev"
     stage.own(ClientProcess("roster dev", ["sh", "-c", script], stage.path("terminal")))
     eventually = partial(wait_for_value, seconds=120, pause=0.5, retry_on=CommandError)
 
