@@ -36,9 +36,9 @@ liveness-measure: ## measure how soon frozen providers stop getting calls, with 
 	cargo build --release --features load
 	tests/system/run pytest tests/system/liveness/test_table.py
 
-frameworks-measure: ## compare the failed calls of frameworks when a provider freezes; BASELINE names an older binary
+frameworks-measure: ## count the failed calls of frameworks when a provider freezes, with and without suspicion
 	cargo build --release
-	tests/system/run pytest tests/system/frameworks/measure.py --log-cli-level=INFO $(if $(BASELINE),--baseline=$(BASELINE))
+	tests/system/run pytest tests/system/frameworks/measure.py --log-cli-level=INFO
 
 ROSTER ?= target/release/roster
 GROWTH ?= $(if $(filter --only% --install --help,$(ARGS)),,$(wildcard tests/system/compare/growth.py))

@@ -1,5 +1,6 @@
 """The options and fixtures that all suites share, and the installation of what tests need."""
 
+import shlex
 import shutil
 import signal
 from pathlib import Path
@@ -112,11 +113,13 @@ def roster(pytestconfig):
 
 
 @pytest.fixture
-def baseline(pytestconfig):
-    """The path of the older binary. Without one, the test is skipped."""
-    if not pytestconfig.option.baseline:
-        pytest.skip("needs --baseline")
-    return pytestconfig.option.baseline.resolve()
+def without_suspicion(roster, tmp_path):
+    """A program that runs the tested binary with suspicion switched off."""
+    script = tmp_path / "roster-without-suspicion"
+    command = f"env ROSTER_PROVIDER_SUSPECT_TIMEOUT=0s {shlex.quote(str(roster))}"
+    script.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
+    script.chmod(0o755)
+    return script
 
 
 @pytest.fixture(scope="session")
@@ -167,5 +170,8 @@ def pytest_terminal_summary(terminalreporter):
     reports.sort(key=lambda report: report.location)
     rows = [text for report in reports for key, text in report.user_properties if key == "row"]
     if rows:
-        head = ["| | Baseline | This binary | Ratio | Required |", "|---|---|---|---|---|"]
+        head = [
+            "| | Without suspicion | With suspicion | Ratio | Required |",
+            "|---|---|---|---|---|",
+        ]
         terminalreporter.write_line("\n".join(head + rows))

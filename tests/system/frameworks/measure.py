@@ -1,4 +1,4 @@
-"""Compares the failed calls at two binaries when a provider freezes or pauses. See README.md.
+"""Counts the failed calls when a provider freezes, with and without suspicion. See README.md.
 
 pytest collects this file only if it is named.
 """
@@ -28,7 +28,7 @@ log = logging.getLogger(__name__)
 
 
 class Site:
-    """A node of one binary with all applications, and their failed calls in each round."""
+    """A node with all applications, and their failed calls in each round."""
 
     def __init__(self, name, stage):
         self.name = name
@@ -81,10 +81,13 @@ def is_within_noise(before, now):
 
 @pytest.mark.timeout(3600)
 @pytest.mark.needs(*(application.framework.project for application in APPLICATIONS))
-def test_failed_calls(baseline, roster, tmp_path, pytestconfig, add_row):
+def test_failed_calls(without_suspicion, roster, tmp_path, pytestconfig, add_row):
     rounds = pytestconfig.option.rounds
-    with Stage(baseline, tmp_path / "before") as first, Stage(roster, tmp_path / "now") as second:
-        old, new = sites = Site("baseline", first), Site("this binary", second)
+    with (
+        Stage(without_suspicion, tmp_path / "off") as first,
+        Stage(roster, tmp_path / "on") as second,
+    ):
+        off, on = sites = Site("without suspicion", first), Site("with suspicion", second)
         in_parallel(partial(site.deploy, each) for each in APPLICATIONS for site in sites)
         log.info("all programs run")
         in_parallel(
@@ -94,16 +97,16 @@ def test_failed_calls(baseline, roster, tmp_path, pytestconfig, add_row):
         )
 
     missed = []
-    for consumer in sorted(old.freezes):
+    for consumer in sorted(off.freezes):
         name = f"failed calls of {consumer}, one of two providers freezes, median of {rounds}"
-        before, now = (statistics.median(site.freezes[consumer]) for site in (old, new))
+        before, now = (statistics.median(site.freezes[consumer]) for site in (off, on))
         add_row(name, before, now, "1/3")
         if not before or now > before / 3:
             missed.append(name)
 
-    for consumer, seconds in sorted(old.pauses):
+    for consumer, seconds in sorted(off.pauses):
         name = f"failed calls of {consumer}, one of two pauses for {seconds} s, sum of {rounds}"
-        before, now = (sum(site.pauses[consumer, seconds]) for site in (old, new))
+        before, now = (sum(site.pauses[consumer, seconds]) for site in (off, on))
         add_row(name, before, now, "1, within the noise")
         if not is_within_noise(before, now):
             missed.append(name)

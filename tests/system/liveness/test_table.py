@@ -1,7 +1,6 @@
 """How soon a frozen provider stops getting calls, and what that costs. See README.md."""
 
 import json
-import shlex
 import statistics
 import subprocess
 import time
@@ -91,16 +90,6 @@ class Site:
             shop.consumer = shop.start_consumer()
             shop.consumer.until_providers(Tally(), shop.providers)
         return shop
-
-
-@pytest.fixture
-def without_suspicion(roster, tmp_path):
-    """A program that runs the tested binary with suspicion switched off."""
-    script = tmp_path / "roster-without-suspicion"
-    command = f"env ROSTER_PROVIDER_SUSPECT_TIMEOUT=0s {shlex.quote(str(roster))}"
-    script.write_text(f'#!/bin/sh\nexec {command} "$@"\n')
-    script.chmod(0o755)
-    return script
 
 
 @pytest.fixture
