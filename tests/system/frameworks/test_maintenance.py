@@ -19,6 +19,7 @@ INTERFACE = "providers:shop.Orders::"
 SERVICES = ["orders", "orders-app", INTERFACE]
 CHANGES = 14  # after eleven of them, a consumer by interface applies only one list in 5 s
 LONG_GRACE = "15s"  # longer than a call in LongCalls.java
+SHORT_GRACE = "6s"  # shorter than such a call
 
 log = logging.getLogger(__name__)
 
@@ -173,10 +174,17 @@ def restart_a_host(site):
         site.until_calls(2)
         site.roster("instance", "set-weight", INTERFACE, second.dubbo_address, str(weight))
 
+    # A drain of the whole host also waits for the cache of Spring, which would hide a late Dubbo.
+    result = json.loads(site.roster("instance", "drain", first.dubbo_address, "--json"))
+    drained_at = time.monotonic()
+    assert result["graceMillis"] == 6000
+    site.until_calls(10)
+    assert site.answers(first.dubbo.providers, drained_at) == [0, 0, 0]
+
     result = json.loads(site.roster("host", "drain", first.name, "--reason", "reboot", "--json"))
     drained_at = time.monotonic()
     assert sorted(service["service"] for service in result["services"]) == SERVICES
-    assert result["graceMillis"] == 6000
+    assert result["graceMillis"] == 36000
 
     # The providers still run, so a consumer that has an old list would get answers from them.
     site.until_calls(10)
@@ -204,7 +212,7 @@ def replace_a_provider_during_long_calls(site):
     long_calls = [site.start_long_call(consumer, first) for consumer in site.dubbo_consumers]
 
     # The consumers now know only the second host, until their calls at the first one have ended.
-    site.roster("host", "drain", first.name, "--reason", "a short check")
+    site.roster("host", "drain", first.name, "--reason", "a short check", "--grace", SHORT_GRACE)
     site.roster("host", "enable", first.name)
     said = site.roster("instance", "drain", second.dubbo_address, "--grace", LONG_GRACE)
     assert "no client routes to it now" in said
