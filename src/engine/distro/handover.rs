@@ -169,8 +169,7 @@ impl Distro {
         }
     }
 
-    /// The newest client that published one of the instances of `ended` after it. It must have
-    /// equal attributes, which suggest that it is the same program.
+    /// The newest client of the same program that published one of the instances of `ended` after it.
     pub(crate) fn find_successor(
         service: ServiceNo,
         ended: &Publisher,
@@ -179,9 +178,9 @@ impl Distro {
         let others = registry.overlapping(service, &ended.client.id, ended.instances());
         let newest = others
             .iter()
-            .filter(|other| other.client.attributes() == ended.client.attributes())
+            .filter(|other| ended.is_predecessor_of(other))
             .max_by_key(|other| other.order())?;
-        (newest.order() > ended.order()).then(|| newest.client.id.clone())
+        Some(newest.client.id.clone())
     }
 
     /// Whether the application of `own` has published one of its instances over a connection that

@@ -223,7 +223,7 @@ impl Node {
             .registry
             .overlapping(service, &client.id, removed.instances())
         {
-            if is_predecessor(&other, removed) {
+            if other.is_predecessor_of(removed) {
                 let id = PublicationId {
                     client: other.client.id.clone(),
                     service: self.registry.service(service).key.clone(),
@@ -251,7 +251,7 @@ impl Node {
             .registry
             .overlapping(service, &client.id, overwritten.instances())
         {
-            if is_predecessor(&other, overwritten) && has_all_addresses(overwritten, &other) {
+            if other.is_predecessor_of(overwritten) && has_all_addresses(overwritten, &other) {
                 self.successor_ends.remove(&(service, other.client.number));
             }
         }
@@ -358,11 +358,6 @@ impl Node {
                 .watch(now.tick, location.0, location.1, &self.registry);
         }
     }
-}
-
-/// Whether the program of `later` seems to have published `earlier` over a former connection.
-fn is_predecessor(earlier: &Publisher, later: &Publisher) -> bool {
-    earlier.client.attributes() == later.client.attributes() && earlier.order() < later.order()
 }
 
 /// Whether `publisher` has an instance at each address of `other`.

@@ -134,6 +134,12 @@ impl Publisher {
             id,
         )
     }
+
+    /// Whether the program of `later` seems to have published this over a former connection. Equal
+    /// attributes suggest that it is the same program.
+    pub(crate) fn is_predecessor_of(&self, later: &Self) -> bool {
+        self.client.attributes() == later.client.attributes() && self.order() < later.order()
+    }
 }
 
 /// The instances of a publication. Empty if there is no publication.

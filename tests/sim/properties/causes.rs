@@ -276,6 +276,36 @@ mod tests {
         );
     }
 
+    /// The registration of the first connection is left over during all of this.
+    #[test]
+    fn an_exit_is_not_blamed_for_what_the_restarted_provider_drops_later() {
+        let publish = |ports: &[u16]| Act::Publish {
+            service: 0,
+            ports: ports.to_vec(),
+            shared: false,
+        };
+        let (mut plan, _) = one_provider(Kind::Go);
+        let acts = [
+            publish(&[80, 82]),
+            Act::Blip,
+            Act::Quit,
+            Act::Begin,
+            publish(&[80, 82]),
+            publish(&[80]),
+        ];
+        for (seconds, what) in [0, 1, 16, 17, 18, 20].into_iter().zip(acts) {
+            act(&mut plan, START + seconds * SECOND, 0, what);
+        }
+
+        for host in &mut run(&plan).hosts {
+            let is_dropped = |address: &Address| address.port == 82;
+            host.recorded
+                .retain(|event| event.address.as_ref().is_some_and(is_dropped));
+            let cause = last_cause(&mut host.recorded).original();
+            assert_eq!(cause, &Cause::ReconnectLeaseOver(CloseReason::Silent));
+        }
+    }
+
     #[test]
     fn a_wrong_cause_fails() {
         let mut world = exit_after_restart();
