@@ -236,7 +236,7 @@ impl Leader {
             return Some((member.id, Suffrage::NonVoter));
         }
 
-        // A node that was removed before it had applied its addition cannot know the difference.
+        // The node cannot tell whether its addition was lost, or was committed and then removed.
         let id = node.identity?.id;
         let is_interrupted = node.has_data && self.log().has_never_listed(id).await;
         is_interrupted.then_some((id, node.suffrage))

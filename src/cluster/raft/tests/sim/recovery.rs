@@ -197,11 +197,10 @@ fn a_node_joins_although_the_entry_that_added_it_is_lost_with_its_leader() {
     }
 }
 
-/// Such a node sees the same as one whose entry was lost.
+/// To the node, this looks as if the entry that added it was lost. Only the leader's log can tell.
 #[test]
 fn a_node_that_is_removed_before_it_has_applied_its_addition_stays_out() {
     let (mut cluster, leader, _) = serving();
-    let members = [0, 1, 2];
     for node in cluster.others(leader) {
         let disk = &cluster.machines[node].lock().disk;
         disk.slow_down(Duration::from_secs(1));
@@ -212,10 +211,10 @@ fn a_node_that_is_removed_before_it_has_applied_its_addition_stays_out() {
     cluster.until("it has entries", JOINED, |cluster| {
         cluster.seen.get(joiner).is_some_and(|seen| seen.last > 0)
     });
-    cluster.part(&[joiner], &members);
+    cluster.part(&[joiner], &VOTERS);
 
     cluster.until("the followers list it", JOINED, |cluster| {
-        members
+        VOTERS
             .iter()
             .all(|node| cluster.seen[*node].members.len() == 4)
     });
@@ -223,7 +222,7 @@ fn a_node_that_is_removed_before_it_has_applied_its_addition_stays_out() {
     let answer = cluster.ask(leader, Request::Members(removal));
     assert_eq!(answer, Some(Answer::Done));
 
-    cluster.mend(&[joiner], &members);
+    cluster.mend(&[joiner], &VOTERS);
     cluster.throughout("it stays out", JOINED, |cluster| {
         cluster.seen[leader].members.len() == 3
     });
