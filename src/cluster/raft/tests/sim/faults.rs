@@ -52,12 +52,26 @@ pub(super) const FAULT_KINDS: [(&str, Fault); 18] = [
 ];
 
 impl Run {
-    pub(super) fn break_by(&mut self, (name, fault): (&str, Fault)) {
+    /// Returns when the fault was repaired.
+    pub(super) fn break_by(&mut self, (name, fault): (&str, Fault)) -> Duration {
         self.cluster.trace.note(&format!("fault: {name}"));
         let (leader, any) = (self.leader(), self.random_member());
         fault(self, leader, any);
+        let repaired = self.cluster.trace.now();
         let took = self.whole(WHOLE);
         self.cluster.trace.note(&format!("whole after {took:?}"));
+        repaired
+    }
+
+    /// A partition may heal during the pre-vote. All nodes then still name the old leader, although
+    /// the election will depose it. Only a write shows that it has stayed, so without one the
+    /// cluster gets the rest of its time to recover.
+    pub(super) fn finish_election(&mut self, repaired: Duration) {
+        if self.cluster.leader().is_none() && self.callers.first_write_after(repaired).is_none() {
+            let passed = self.cluster.trace.now() - repaired;
+            let took = self.whole(WHOLE.saturating_sub(passed));
+            self.cluster.trace.note(&format!("elected after {took:?}"));
+        }
     }
 
     pub(super) fn time(&mut self, low: u64, high: u64) -> Duration {

@@ -43,9 +43,14 @@ pub(super) fn run(seed: u64) {
         gone: Vec::new(),
     };
     run.bootstrap(seed);
+    let mut repaired = None;
     for number in 0..FAULTS {
         run.pause(100, 600);
-        run.break_by(FAULT_KINDS[(seed as usize * FAULTS + number) % FAULT_KINDS.len()]);
+        if let Some(repaired) = repaired {
+            run.finish_election(repaired);
+        }
+        repaired =
+            Some(run.break_by(FAULT_KINDS[(seed as usize * FAULTS + number) % FAULT_KINDS.len()]));
     }
     run.overlap_faults();
     run.end();
