@@ -35,7 +35,7 @@ pub async fn wait_for_state(observer: &NodeProcess, node: &NodeProcess, state: &
 }
 
 fn status(node: &Node) -> Result<String, String> {
-    run_cluster(&["status", "--server", &node.address])
+    run_command(roster().args(["status", "--server", &node.address]))
 }
 
 /// Waits until `roster status` succeeds and begins with `start`.

@@ -7,8 +7,8 @@ use tempfile::TempDir;
 
 use crate::support::{
     Cluster, DEADLINE, LONG_WRITE_TIMEOUT, Launch, Node, NodeProcess, Ports, WriteOutcome,
-    all_show, eventually, group, leader, put, put_done, read, roster, run_command, same_state,
-    voters,
+    all_show, eventually, group, leader, put, put_done, read, roster, run_at, run_command,
+    same_state, voters,
 };
 
 pub fn start_non_voter(cluster: &Cluster, data: &Path) -> NodeProcess {
@@ -99,7 +99,7 @@ async fn a_non_voter_serves_like_a_voter_and_stays_a_non_voter() {
         list.lines().any(|line| line == node.address)
     })
     .await;
-    let status = cluster_command(voter, &["status"]).await.expect("answers");
+    let status = run_at(voter, "status");
     assert!(
         status
             .lines()

@@ -256,8 +256,8 @@ async fn doctor_names_different_auth_settings_and_wrong_certificates_first() {
         format!("https://localhost:{}", first.launch.port),
         format!("{foreign}/ca.pem"),
     );
-    let rejected =
-        run_cluster(&["status", "--server", &server, "--ca", &ca]).expect_err("has another CA");
+    let rejected = run_command(roster().args(["status", "--server", &server, "--ca", &ca]))
+        .expect_err("has another CA");
     assert!(rejected.contains("with --ca"), "{rejected}");
 
     restart_with(last, &["--certificates", &foreign]);
