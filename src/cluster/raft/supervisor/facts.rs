@@ -118,6 +118,12 @@ impl MemberFacts {
         self.members.voter_ids().any(|id| id == self.identity.id)
     }
 
+    /// Whether this node votes only according to an entry that may not be committed.
+    pub(crate) fn is_unconfirmed_voter(&self) -> bool {
+        let mut committed = self.committed_members.voter_ids();
+        self.is_voter() && committed.all(|id| id != self.identity.id)
+    }
+
     /// Whether this node has finished joining: it votes, or the group has committed that it is a
     /// non-voter.
     pub(crate) fn has_joined(&self) -> bool {

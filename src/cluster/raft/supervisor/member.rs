@@ -27,7 +27,7 @@ pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// A node on which Raft runs. All of this begins anew with each start of Raft.
 pub(super) struct Member {
     pub(super) facts: MemberFacts,
-    /// Whether the node has finished joining since the start.
+    /// Whether the node has finished joining since the start, and no election has undone that.
     pub(super) has_joined: bool,
     /// Whether a membership has named this node. One that joins first receives older ones.
     was_listed: bool,

@@ -527,6 +527,11 @@ impl Supervisor {
                 .read_ahead
                 .check(now, &facts, is_leader_unusable, is_fenced);
         }
+
+        // An election can drop the entry that made this node a voter. It must then ask again.
+        if member.facts.is_unconfirmed_voter() && !facts.is_voter() {
+            member.has_joined = false;
+        }
         member.facts = facts;
     }
 

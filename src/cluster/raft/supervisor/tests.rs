@@ -407,6 +407,29 @@ fn a_published_secret_may_join_a_group_but_not_found_one() {
     assert!(joiner.standing().exit.is_none());
 }
 
+/// A voter that is being removed or demoted is a learner for a moment, too.
+#[test]
+fn a_learner_asks_for_its_vote_again_only_if_that_was_never_committed() {
+    let joint = membership(&[&[2, 3], &[1, 2, 3]], &[]);
+    let nodes = BTreeMap::from_iter(joint.nodes().map(|(id, member)| (*id, member.clone())));
+    let learner = RaftMembership::new(vec![BTreeSet::from([2, 3])], nodes).unwrap();
+    let learner = Arc::new(StoredMembership::new(entry(4), learner));
+
+    for (committed_members, requests) in [(learner.clone(), 1), (joint.clone(), 0)] {
+        let mut node = Node::serving(MemberFacts {
+            members: joint.clone(),
+            committed_members,
+            ..follower()
+        });
+        let facts = with_members(follower(), learner.clone());
+        node.observe(Event::Raft(Box::new(facts)));
+        node.pass(millis(2_000));
+
+        let asked = node.take(|action| *action == Action::Join(address(2)));
+        assert_eq!(asked, requests);
+    }
+}
+
 #[test]
 fn only_a_store_without_data_is_cleared_for_a_new_identity() {
     for has_data in [false, true] {
