@@ -13,7 +13,7 @@ use crate::{
     event::Micros,
     plan::{Act, Fault, Plan, SETTLES, Theme},
     run,
-    script::{act, fault},
+    script::{act, fault, publish},
 };
 
 /// A plan without actions, for hosts whose clocks are off by `skews` milliseconds.
@@ -38,15 +38,6 @@ fn empty_plan(
         heal_at,
         ends_at: heal_at + SETTLES,
         is_sampled: !is_thorough(),
-    }
-}
-
-/// Publishes instances at the client's own address.
-fn publish(service: u8, ports: &[u16]) -> Act {
-    Act::Publish {
-        service,
-        ports: ports.to_vec(),
-        shared: false,
     }
 }
 

@@ -46,7 +46,7 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
     act(plan, begins, client, Act::Begin);
     for service in 0..plan.services {
         if chance.percent(60) {
-            let publish = publish(service, chance);
+            let publish = random_publish(service, chance);
             act(plan, begins + chance.below(SECOND), client, publish);
         }
         if chance.percent(50) {
@@ -62,7 +62,7 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
         let at = chance.within(begins, plan.heal_at);
         let service = chance.below(plan.services.into()) as u8;
         let what = match chance.below(100) {
-            0..35 => publish(service, chance),
+            0..35 => random_publish(service, chance),
             35..50 => Act::Withdraw { service },
             50..60 => Act::Subscribe { service },
             60..65 => Act::Unsubscribe { service },
@@ -79,7 +79,7 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
         if ends && chance.percent(50) {
             let again = at + chance.within(SECOND, 30 * SECOND);
             act(plan, again, client, Act::Begin);
-            let publish = publish(service, chance);
+            let publish = random_publish(service, chance);
             act(plan, again + chance.below(SECOND), client, publish);
         }
     }
@@ -87,7 +87,7 @@ fn write_client(plan: &mut Plan, client: usize, chance: &mut Chance) {
     act(plan, plan.heal_at, client, Act::Mute(false));
 }
 
-fn publish(service: u8, chance: &mut Chance) -> Act {
+fn random_publish(service: u8, chance: &mut Chance) -> Act {
     let ports = match chance.below(10) {
         0 => vec![81, 82, 83],
         1 => vec![80, 82],
@@ -506,5 +506,14 @@ fn write_away(plan: &mut Plan, host: usize, chance: &mut Chance) {
         }
         // It is removed and added again while it runs.
         _ => fault(plan, gone, back - gone, away),
+    }
+}
+
+/// Publishes instances at the client's own address.
+pub fn publish(service: u8, ports: &[u16]) -> Act {
+    Act::Publish {
+        service,
+        ports: ports.to_vec(),
+        shared: false,
     }
 }

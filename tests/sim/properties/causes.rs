@@ -205,7 +205,7 @@ mod tests {
         controls::{START, one_provider, one_provider_among},
         event::SECOND,
         plan::{Act, Fault, Plan},
-        script::{act, fault},
+        script::{act, fault, publish},
     };
 
     /// A provider moves because its node restarts, and exits while its old registration has a lease.
@@ -279,19 +279,14 @@ mod tests {
     /// The registration of the first connection is left over during all of this.
     #[test]
     fn an_exit_is_not_blamed_for_what_the_restarted_provider_drops_later() {
-        let publish = |ports: &[u16]| Act::Publish {
-            service: 0,
-            ports: ports.to_vec(),
-            shared: false,
-        };
         let (mut plan, _) = one_provider(Kind::Go);
         let acts = [
-            publish(&[80, 82]),
+            publish(0, &[80, 82]),
             Act::Blip,
             Act::Quit,
             Act::Begin,
-            publish(&[80, 82]),
-            publish(&[80]),
+            publish(0, &[80, 82]),
+            publish(0, &[80]),
         ];
         for (seconds, what) in [0, 1, 16, 17, 18, 20].into_iter().zip(acts) {
             act(&mut plan, START + seconds * SECOND, 0, what);

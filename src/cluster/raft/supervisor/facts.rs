@@ -119,7 +119,7 @@ impl MemberFacts {
     }
 
     /// Whether this node votes only according to an entry that may not be committed.
-    pub(crate) fn is_unconfirmed_voter(&self) -> bool {
+    pub(crate) fn is_uncommitted_voter(&self) -> bool {
         let mut committed = self.committed_members.voter_ids();
         self.is_voter() && committed.all(|id| id != self.identity.id)
     }

@@ -529,7 +529,7 @@ impl Supervisor {
         }
 
         // An election can drop the entry that made this node a voter. It must then ask again.
-        if member.facts.is_unconfirmed_voter() && !facts.is_voter() {
+        if member.facts.is_uncommitted_voter() && !facts.is_voter() {
             member.has_joined = false;
         }
         member.facts = facts;
