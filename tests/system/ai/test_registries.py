@@ -55,7 +55,7 @@ def addresses(nodes):
 
 def kill_leader(nodes):
     """Kills the leader, and returns the other nodes."""
-    address = json.loads(nodes[0].get("/roster/v1/cluster"))["raft"]["leader"]
+    address = json.loads(nodes[0].must_get("/roster/v1/cluster"))["raft"]["leader"]
     (leader,) = (node for node in nodes if node.address == address)
     leader.kill()
     return [node for node in nodes if node is not leader]

@@ -57,7 +57,7 @@ def check_kill_of_node(node, writer, reader):
     node.start()
 
     # Ask the node itself, because the clients have copies on their disks.
-    assert node.get(f"/nacos/v1/cs/configs?dataId={ID}&group=DEFAULT_GROUP") == "kept"
+    assert node.must_get(f"/nacos/v1/cs/configs?dataId={ID}&group=DEFAULT_GROUP") == "kept"
 
     # Both clients connect again by themselves.
     writer.insist(f"write {ID} {encode('later')}", BACK)
@@ -74,4 +74,4 @@ def test_nodejs_clients_write_to_their_own_servers(stage):
         writer.expect("READY", START)
         writer.command(f"write {ID} {encode(content)}")
 
-        assert node.get(f"/nacos/v1/cs/configs?dataId={ID}&group=DEFAULT_GROUP") == content
+        assert node.must_get(f"/nacos/v1/cs/configs?dataId={ID}&group=DEFAULT_GROUP") == content

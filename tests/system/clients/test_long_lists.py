@@ -79,7 +79,7 @@ class LongList:
         port = FIRST_PORT + number
         instance = {"ip": "10.9.0.1", "port": port, "metadata": json.dumps(metadata)}
         query = urlencode({"serviceName": SERVICE, **instance})
-        assert self.node.get(f"/nacos/v1/ns/instance?{query}", "POST") == "ok"
+        assert self.node.must_get(f"/nacos/v1/ns/instance?{query}", "POST") == "ok"
         self.versions[port] = version
 
     def printed(self):
@@ -109,7 +109,7 @@ def test_long_list(stage, node, sdk):
 
 def check_traffic(node, sdk, sent_bytes, most_lists):
     """Checks the number of bytes in which a client got between one and `most_lists` lists."""
-    plain_bytes = len(node.get(f"/nacos/v1/ns/instance/list?serviceName={SERVICE}"))
+    plain_bytes = len(node.must_get(f"/nacos/v1/ns/instance/list?serviceName={SERVICE}"))
     if sdk in ANNOUNCE_GZIP:
         assert sent_bytes <= most_lists * plain_bytes / SHRINKS, "the list was not compressed"
     else:

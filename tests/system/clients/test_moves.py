@@ -13,13 +13,13 @@ MOVED = 60  # seconds until a client has registered over its new connection
 
 def publishers(node):
     """The connections that have registered an instance, even a hidden one."""
-    connections = json.loads(node.get("/nacos/v2/core/loader/current"))
+    connections = json.loads(node.must_get("/nacos/v2/core/loader/current"))
     path = "/nacos/v2/ns/client/publish/list?clientId="
     return {client for client in connections if "orders" in (node.get(path + client) or "")}
 
 
 def weights(node):
-    body = node.get("/nacos/v1/ns/instance/list?serviceName=orders")
+    body = node.must_get("/nacos/v1/ns/instance/list?serviceName=orders")
     return [host["weight"] for host in json.loads(body)["hosts"]]
 
 
@@ -36,7 +36,7 @@ def test_a_move_does_not_bring_an_older_registration_back(stage, node, sdk):
     newer.command("update 2")
     before = publishers(node)
 
-    assert node.get(f"/nacos/v2/core/loader/reloadClient?connectionId={older}")
+    node.must_get(f"/nacos/v2/core/loader/reloadClient?connectionId={older}")
     wait_until(lambda: publishers(node) - before, MOVED, "the new connection of the older client")
     assert weights(node) == [2]
 

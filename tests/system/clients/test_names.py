@@ -18,7 +18,7 @@ def publish(stage, node, service):
 
 
 def change_config(node, method, data_id):
-    assert node.get(f"/nacos/v1/cs/configs?dataId={data_id}&content=x", method)
+    node.must_get(f"/nacos/v1/cs/configs?dataId={data_id}&content=x", method)
 
 
 @pytest.mark.long

@@ -35,8 +35,8 @@ def test_clients_come_back_after_a_stop_and_a_kill(stage, node, select_sdks):
 
 def publishers(pair):
     """The ids of the clients that publish the service of a pair."""
-    answer = pair.node.get(f"/nacos/v2/ns/client/service/publisher/list?serviceName={pair.service}")
-    return {publisher["clientId"] for publisher in json.loads(answer)["data"]} if answer else set()
+    path = f"/nacos/v2/ns/client/service/publisher/list?serviceName={pair.service}"
+    return {publisher["clientId"] for publisher in json.loads(pair.node.must_get(path))["data"]}
 
 
 def check_comes_back(pair, version, old_connections):

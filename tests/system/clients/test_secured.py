@@ -138,7 +138,7 @@ class App:
             "ephemeral": "false",
             "metadata": json.dumps({"version": str(self.version)}),
         }
-        assert self.node.get(f"/nacos/v1/ns/instance?{urlencode(instance)}", "POST") is not None
+        self.node.must_get(f"/nacos/v1/ns/instance?{urlencode(instance)}", "POST")
 
         self.watcher.expect(f"LIST {self.watched_ip}:8080/{self.version}/{self.version}", RECOVERY)
 

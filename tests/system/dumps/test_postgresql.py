@@ -71,7 +71,7 @@ def assert_imports_exactly(node, dump):
     assert "warning" not in result.stderr
 
     path = "/nacos/v1/cs/configs?tenant=prod&group=SHOP&dataId="
-    assert {name: node.get(path + quote(name)) for name in CONTENTS} == CONTENTS
+    assert {name: node.must_get(path + quote(name)) for name in CONTENTS} == CONTENTS
 
 
 @pytest.mark.parametrize("form", FORMS)

@@ -42,7 +42,7 @@ def kill_leader(nodes):
     """Kills and restarts the leader. Returns the results of the writes through the other nodes."""
     while any(publish(node)[0] != 200 for node in nodes):
         time.sleep(0.1)
-    address = json.loads(nodes[0].get("/roster/v1/cluster"))["raft"]["leader"]
+    address = json.loads(nodes[0].must_get("/roster/v1/cluster"))["raft"]["leader"]
     leader = next(node for node in nodes if node.address == address)
     followers = [node for node in nodes if node is not leader]
 

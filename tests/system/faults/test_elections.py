@@ -50,7 +50,7 @@ def keep_publishing(nodes, seconds):
 
 
 def terms(nodes):
-    return [json.loads(node.get("/roster/v1/cluster"))["raft"]["term"] for node in nodes]
+    return [json.loads(node.must_get("/roster/v1/cluster"))["raft"]["term"] for node in nodes]
 
 
 @injection.changes_firewall

@@ -26,7 +26,7 @@ def test_the_leader_hands_over_while_dns_is_down(stage, outage):
     wait_until_writable(nodes.values())
 
     dns.child.send_signal(outage)
-    status = json.loads(node.get("/roster/v1/cluster"))
+    status = json.loads(node.must_get("/roster/v1/cluster"))
     by_address.pop(status["raft"]["leader"]).stop()
 
     wait_until_writable(by_address.values())

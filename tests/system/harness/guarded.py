@@ -96,8 +96,8 @@ class GuardedNode(Node):
 
     def publishers(self, service):
         """The clients that publish instances of a service, with their addresses."""
-        body = self.get(
+        body = self.must_get(
             f"/nacos/v2/ns/client/service/publisher/list?serviceName={service}&ephemeral=true"
         )
-        publishers = json.loads(body)["data"] if body else []
+        publishers = json.loads(body)["data"]
         return [(each["clientId"], f"{each['ip']}:{each['port']}") for each in publishers]

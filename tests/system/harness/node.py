@@ -7,11 +7,14 @@ import random
 import socket
 import subprocess
 import time
+from contextlib import closing
 
 from harness import HOST
 from harness.process import Process
 
 GRPC, PEER = 1000, 1001  # distances from the main port
+POLL_TIMEOUT = 2  # seconds until a poll gives up on a node that may be frozen
+REQUEST_TIMEOUT = 30  # seconds for a request that is sent once, with room for a busy machine
 
 
 def _candidate_ports():
@@ -91,26 +94,37 @@ class Node:
             time.sleep(0.05)
 
     def get(self, path, method="GET"):
-        """The body of the response, if the status is 200."""
-        if self.trust:
-            connection = http.client.HTTPSConnection(self.address, timeout=2, context=self.trust)
-        else:
-            connection = http.client.HTTPConnection(self.address, timeout=2)
+        """For polling: the body of the response, if it arrives in time and its status is 200."""
         try:
-            connection.request(method, path, headers=self.headers)
-            answer = connection.getresponse()
-            return answer.read().decode() if answer.status == 200 else None
+            status, body = self._exchange(path, method, POLL_TIMEOUT)
         except (OSError, http.client.HTTPException):
             return None
-        finally:
-            connection.close()
+        return body if status == 200 else None
+
+    def must_get(self, path, method="GET"):
+        """The body of the response to a single request, which must succeed."""
+        status, body = self._exchange(path, method, REQUEST_TIMEOUT)
+        assert status == 200, f"{method} {path} at {self.address}: {status} {body}"
+        return body
+
+    def _exchange(self, path, method, timeout):
+        if self.trust:
+            connection = http.client.HTTPSConnection(
+                self.address, timeout=timeout, context=self.trust
+            )
+        else:
+            connection = http.client.HTTPConnection(self.address, timeout=timeout)
+        with closing(connection):
+            connection.request(method, path, headers=self.headers)
+            answer = connection.getresponse()
+            return answer.status, answer.read().decode()
 
     def ready(self):
         return self.get("/v3/console/health/readiness") is not None
 
     def logins(self):
         """The number of successful logins."""
-        lines = (self.get("/metrics") or "").splitlines()
+        lines = self.must_get("/metrics").splitlines()
         counts = [line for line in lines if 'operation="login"' in line and 'status="2xx"' in line]
         return sum(int(line.split()[-1]) for line in counts)
 

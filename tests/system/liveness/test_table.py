@@ -55,7 +55,7 @@ class Site:
         """Starts one of two providers of a service. The only one would never be taken out."""
         sibling = {"serviceName": service, "ip": HOST, "port": SIBLING}
         sibling["metadata"] = json.dumps({"enableClientBeat": "true"})  # it needs no heartbeats
-        assert self.nodes[0].get(f"/nacos/v1/ns/instance?{urlencode(sibling)}", "POST")
+        self.nodes[0].must_get(f"/nacos/v1/ns/instance?{urlencode(sibling)}", "POST")
         return self.start_provider(sdk, service, port)
 
     def health(self, service, port):

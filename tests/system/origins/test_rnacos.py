@@ -236,7 +236,7 @@ def check_finish(mirror):
     """Roster takes over the configs, and `finish` needs --force."""
     mirror.target.run("migrate", "switch-config")
     change = "/nacos/v1/cs/configs?dataId=ready&group=SHOP&content=no"
-    assert mirror.target.entry.get(change, "POST") == "true"
+    assert mirror.target.entry.must_get(change, "POST") == "true"
 
     mirror.target.run("migrate", "finish", rejection="does not list its clients")
     mirror.target.run("migrate", "finish", "--force")

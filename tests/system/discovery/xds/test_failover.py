@@ -47,7 +47,7 @@ def wait_for_calls(client, ports):
 
 
 def has_stream(node):
-    return re.search(r"^roster_xds_streams [1-9]", node.get("/metrics"), re.MULTILINE)
+    return re.search(r"^roster_xds_streams [1-9]", node.must_get("/metrics"), re.MULTILINE)
 
 
 @pytest.mark.parametrize("program", [GRPCIO, GRPC_GO, GRPC_JAVA, GRPC_JS])
