@@ -7,11 +7,9 @@ use std::process::Command;
 ///
 /// Tests make up the addresses of instances, so its nodes check only those on this machine.
 pub fn roster_command(built: &str) -> Command {
-    let mut command = Command::new(
-        std::env::var("ROSTER_TEST_BINARY")
-            .as_deref()
-            .unwrap_or(built),
-    );
+    let program = std::env::var_os("ROSTER_TEST_BINARY").unwrap_or_else(|| built.into());
+    // A test may run the command in another directory.
+    let mut command = Command::new(std::path::absolute(program).expect("the path is not empty"));
     for (name, _) in std::env::vars().filter(|(name, _)| name.starts_with("ROSTER_")) {
         command.env_remove(name);
     }
