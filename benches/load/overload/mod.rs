@@ -53,6 +53,8 @@ const OTHER_USER_CLIENTS: usize = 10;
 const FLAPPING_RATE: f64 = 200.0;
 /// Queries per second of the quiet client.
 const QUIET_RATE: f64 = 2.0;
+/// The highest CPU limit of a node to which the calibration raises it, in cores.
+const MAX_CORES: f64 = 1.0;
 
 const NODES: usize = 3;
 /// The password of all users. The nodes listen only on the loopback interface.
@@ -96,20 +98,34 @@ enum OverloadCause {
     Flood,
     /// Another user sends ten times the queries of the base load there
     Queries,
-    /// The first node gets a third of its CPU
-    CpuLimit,
     /// The instances of the largest service change all the time
     Flapping,
     /// 64 logins of unknown users are in flight at the first node
     Logins,
     /// All clients reconnect at once, every 10 s
     Reconnects,
+    /// The first node gets a third of its CPU. On a slow machine, `--cpu` is raised first
+    CpuLimit,
+}
+
+impl OverloadCause {
+    /// How many requests a second a node must be able to answer before this cause.
+    fn min_capacity(self) -> f64 {
+        match self {
+            // A third of this, less the node's fixed costs, is shared with 100 busy clients. On a
+            // slower node, `QUIET_RATE` is more than a fair share.
+            Self::CpuLimit => 1_000.0,
+            _ => 1.0,
+        }
+    }
 }
 
 /// What one cause did.
 #[derive(Serialize)]
 struct OverloadResult {
     cause: OverloadCause,
+    /// What one node could answer before, in requests a second.
+    capacity: f64,
     missing_instances: usize,
     nodes_down: usize,
     elections: usize,
@@ -172,6 +188,8 @@ impl OverloadResult {
 struct OverloadScenario {
     tasks: JoinSet<()>,
     limits: Vec<CpuLimit>,
+    /// The usual CPU limit of each node.
+    cores: f64,
     cluster: TemporaryCluster,
     admin: AdminClient,
     observer: OverloadObserver,
@@ -187,8 +205,8 @@ struct OverloadScenario {
 }
 
 impl OverloadScenario {
-    /// Starts a cluster with authentication, its clients and its observers. Throttles the nodes
-    /// once the watched providers have registered.
+    /// Starts a cluster with authentication, its clients and its observers. Returns once the
+    /// watched providers have registered.
     async fn start(args: &OverloadWorkload) -> Result<Self> {
         let cluster = args.start_cluster()?;
         let admin = AdminClient::connect(cluster.addresses()).await?;
@@ -198,6 +216,7 @@ impl OverloadScenario {
         let mut scenario = Self {
             tasks: JoinSet::new(),
             limits: Vec::new(),
+            cores: f64::from(args.cpu) / 100.0,
             cluster,
             admin,
             observer: OverloadObserver::default(),
@@ -212,11 +231,30 @@ impl OverloadScenario {
         retry(async || scenario.check_providers(args.witness.len()).await).await?;
         // The check covers only the watched service. Other clients may still be connecting.
         sleep(WARM_UP_TIME).await;
-
-        for pid in scenario.cluster.pids() {
-            scenario.limits.push(CpuLimit::start(pid, args.cores())?);
-        }
         Ok(scenario)
+    }
+
+    /// Throttles the nodes, but not below `min_capacity`. Returns the capacity of one node.
+    async fn throttle(&mut self, min_capacity: f64) -> Result<f64> {
+        loop {
+            self.limits.clear();
+            for pid in self.cluster.pids() {
+                self.limits.push(CpuLimit::start(pid, self.cores)?);
+            }
+
+            let of_cluster = load::capacity(&self.busy.concat(), CALIBRATION_TIME).await;
+            let capacity = of_cluster / NODES as f64;
+            if capacity >= min_capacity {
+                return Ok(capacity);
+            }
+
+            ensure!(
+                self.cores < MAX_CORES,
+                "a node answers only {capacity:.0} requests/s; use a release build and an idle \
+                 machine"
+            );
+            self.cores = MAX_CORES.min(self.cores * 1.25);
+        }
     }
 
     /// Starts all clients that imitate the Java SDK.
@@ -342,6 +380,7 @@ impl OverloadScenario {
         let fewest_listed = observed.shortest_list.unwrap_or(providers);
         Ok(OverloadResult {
             cause,
+            capacity: base.capacity,
             missing_instances: providers.saturating_sub(fewest_listed),
             nodes_down: observed.down.len(),
             // Each term after the first one means an election.
@@ -399,9 +438,9 @@ impl OverloadScenario {
             }
             OverloadCause::CpuLimit => {
                 let pid = self.cluster.pids()[0];
-                self.limits[0] = CpuLimit::start(pid, args.cores() / 3.0)?;
+                self.limits[0] = CpuLimit::start(pid, self.cores / 3.0)?;
                 sleep(duration).await;
-                self.limits[0] = CpuLimit::start(pid, args.cores())?;
+                self.limits[0] = CpuLimit::start(pid, self.cores)?;
             }
             OverloadCause::Logins => self.flood_logins(duration).await?,
             OverloadCause::Reconnects => self.force_reconnects(duration).await?,
@@ -461,11 +500,8 @@ struct BaseLoad {
 
 impl BaseLoad {
     /// Measures the capacity, and starts to use [`BASE_LOAD`] of it. Fails if that is too much.
-    async fn start(scenario: &OverloadScenario) -> Result<Self> {
-        let cluster_capacity = load::capacity(&scenario.busy.concat(), CALIBRATION_TIME).await;
-        let capacity = cluster_capacity / NODES as f64;
-        ensure!(capacity > 0.0, "the nodes answer no request; raise --cpu");
-
+    async fn start(scenario: &mut OverloadScenario, min_capacity: f64) -> Result<Self> {
+        let capacity = scenario.throttle(min_capacity).await?;
         let busy = scenario
             .busy
             .each_ref()
@@ -475,13 +511,17 @@ impl BaseLoad {
 
         let normal_latency = measure_latency(&busy, CALIBRATION_TIME).await;
         say(format_args!(
-            "capacity of a node: {capacity:.0} requests/s; 99th percentile at 60 % of it: \
-             {normal_latency:.0?}"
+            "capacity of a node with {:.2} cores: {capacity:.0} requests/s; 99th percentile at \
+             60 % of it: {normal_latency:.0?}",
+            scenario.cores
         ));
         ensure!(
             normal_latency < TIMEOUT / 3,
             "the nodes cannot hold the base load; raise --cpu, or use a quieter machine"
         );
+
+        // Discard what was recorded before the next cause.
+        quiet.take();
         Ok(Self {
             capacity,
             busy,
@@ -510,11 +550,6 @@ impl OverloadWorkload {
             return OverloadCause::value_variants();
         }
         &self.causes
-    }
-
-    /// The CPU limit of each node, in cores.
-    fn cores(&self) -> f64 {
-        f64::from(self.cpu) / 100.0
     }
 }
 
@@ -552,13 +587,18 @@ async fn wait_for_recovery(loads: &[OpenLoop], normal: Duration) -> Option<f64> 
 /// follows the worst verdict.
 pub(crate) async fn run(args: &OverloadWorkload, as_json: bool) -> Result<ExitCode> {
     let mut scenario = OverloadScenario::start(args).await?;
-    let base = BaseLoad::start(&scenario).await?;
-    // Discard what was recorded before the first cause.
-    base.quiet.take();
+    let mut base = BaseLoad::start(&mut scenario, args.causes()[0].min_capacity()).await?;
+    // Discard what was observed before the first cause.
     scenario.observer.take();
 
     let mut results = Vec::new();
     for &cause in args.causes() {
+        if base.capacity < cause.min_capacity() {
+            // The old load must end before the capacity is measured again.
+            drop(base);
+            base = BaseLoad::start(&mut scenario, cause.min_capacity()).await?;
+        }
+
         let result = scenario.measure(cause, args, &base).await?;
         if !as_json {
             result.print()?;
@@ -571,7 +611,6 @@ pub(crate) async fn run(args: &OverloadWorkload, as_json: bool) -> Result<ExitCo
     if as_json {
         let report = serde_json::json!({
             "workload": "overload",
-            "capacity": base.capacity,
             "runs": results,
             "verdict": worst,
         });
