@@ -1,4 +1,4 @@
-//! A [`Disk`] in memory for tests and the simulation. It loses data in a power cut like a real one.
+//! A disk in memory for tests and the simulation. It loses data in a power cut like a real one.
 //!
 //! A power cut keeps everything before the last finished barrier, and as many of the later batches
 //! as the caller wants.

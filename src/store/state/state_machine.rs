@@ -7,7 +7,7 @@
 //! - An entry that cannot be decoded stops raft on this node. Otherwise the states of the nodes
 //!   would differ.
 //!
-//! The applied state is written to disk later, see [`AppliedStore`].
+//! The applied state is written to disk later, see `AppliedStore`.
 
 use std::{future::poll_fn, io, pin::Pin, sync::Arc, task::Poll};
 
